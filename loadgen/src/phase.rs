@@ -92,7 +92,8 @@ pub(crate) fn run(
         let (sender, notes) = mpsc::channel();
         let handles: Vec<_> = (0..threads)
             .map(|thread| {
-                let (shared, sender) = (&shared, sender.clone());
+                let shared = &shared;
+                let sender = sender.clone();
                 std::thread::Builder::new()
                     .name(format!("load {thread}"))
                     .spawn_scoped(scope, move || worker::run(shared, thread, &sender))
@@ -100,7 +101,8 @@ pub(crate) fn run(
             })
             .collect();
         drop(sender);
-        let (mut up, mut faults) = (0, Faults::default());
+        let mut up = 0;
+        let mut faults = Faults::default();
         for _ in 0..threads {
             if let Ok(Note::Ready(connected, seen)) = notes.recv() {
                 up += connected;
@@ -244,7 +246,8 @@ impl Timeline {
             moment.keys_asked = totals.keys_asked - self.totals.keys_asked;
             moment.keys_hit = totals.keys_hit - self.totals.keys_hit;
             moment.faults = faults.since(&self.faults);
-            (self.totals, self.faults) = (totals, faults);
+            self.totals = totals;
+            self.faults = faults;
             // An empty second is shown only if another one follows: the remainder after the last
             // whole second is mostly empty.
             let nothing = moment.replies == 0 && moment.faults.is_empty();

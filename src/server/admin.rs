@@ -319,13 +319,12 @@ impl Admin {
             && !cluster.is_router()
             && let Some((name, reason)) = health::stop_hazard(&view, cluster.replication)
         {
-            (body["status"], body["reason"]) = (name.into(), reason.into());
+            body["status"] = name.into();
+            body["reason"] = reason.into();
             passes = check == HealthCheck::Serving && view.is_filled;
         } else if passes && self.node.provisional_writes() > 0 {
-            (body["status"], body["reason"]) = (
-                "rebalancing".into(),
-                "only this node has some writes with the consistency one".into(),
-            );
+            body["status"] = "rebalancing".into();
+            body["reason"] = "only this node has some writes with the consistency one".into();
             passes = check == HealthCheck::Serving;
         }
         if let (Some(view), Some(cluster)) = (self.node.members(), &self.node.settings().cluster)
@@ -376,7 +375,8 @@ impl Admin {
         request: StatsRequest,
         render: impl FnOnce(&Snapshot<'_>) -> T,
     ) -> Result<T, HttpResponse> {
-        let (node, reported) = (&self.node, self.collect(request).await?);
+        let node = &self.node;
+        let reported = self.collect(request).await?;
         let (cores, connections): (Vec<_>, Vec<_>) =
             reported.into_iter().map(|reported| (*reported.stats, reported.connections)).unzip();
         let connections = connections.concat();

@@ -309,7 +309,8 @@ fn start_cores(
             prefault_sender: prefault_sender.clone(),
             inboxes: inboxes.clone(),
         };
-        let (snapshots, memory) = (snapshots.next().expect("each core has one"), memories.next());
+        let snapshots = snapshots.next().expect("each core has one");
+        let memory = memories.next();
         let started = started.clone();
         let run = move || run_core(parts, snapshots, memory, started);
         let handle = CoreThread::start(format!("core-{core}"), node.config.io, run)

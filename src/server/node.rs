@@ -75,7 +75,8 @@ impl Node {
         other_files: u64,
         layout: ShardLayout,
     ) -> Self {
-        let (host, tls) = (Linux::host(doorbells.clone()), tls.map(Arc::new));
+        let host = Linux::host(doorbells.clone());
+        let tls = tls.map(Arc::new);
         let layers = tls.clone().map(|tls| tls as Arc<dyn LayerAcceptor>);
         // The unit tests run nodes without certificates, where the scrambler replaces TLS.
         #[cfg(test)]

@@ -413,7 +413,9 @@ impl ClusterManager {
 
     fn own_entry(&self) -> RosterMember {
         let Identity { id, key, gossip, link, boot, .. } = self.identity().clone();
-        let (weight, zone, rank) = (self.settings.weight, self.settings.zone.clone(), self.rank);
+        let weight = self.settings.weight;
+        let zone = self.settings.zone.clone();
+        let rank = self.rank;
         RosterMember {
             id,
             key,
@@ -631,8 +633,10 @@ impl ClusterManager {
                 ConsensusEffect::HistorySuperseded(by) => return self.yield_to(&by, now, effects),
             }
         }
-        let (seen, decided) = (self.view.as_ref(), self.consensus.roster());
-        let (seen, decided) = (seen.map_or(0, |v| v.epoch()), decided.map_or(0, |r| r.epoch));
+        let seen = self.view.as_ref();
+        let decided = self.consensus.roster();
+        let seen = seen.map_or(0, |v| v.epoch());
+        let decided = decided.map_or(0, |r| r.epoch);
         assert!(seen <= decided, "no view comes before its decision");
     }
 

@@ -195,7 +195,8 @@ impl Membership {
                 self.with_foca(now, effects, |foca, runtime| foca.leave_cluster(runtime));
                 self.left = true;
                 self.swim_timers.clear();
-                (self.join_at, self.suspicions.check_at) = (None, None);
+                self.join_at = None;
+                self.suspicions.check_at = None;
                 assert!(self.next_deadline().is_none(), "whoever has left does nothing more");
             }
         }
@@ -242,7 +243,8 @@ impl Membership {
         }
         if self.suspicions.check_at.is_some_and(|at| at <= now) {
             let members = self.foca.iter_membership_state();
-            let (limit, period) = (self.suspect_max, self.probe_period);
+            let limit = self.suspect_max;
+            let period = self.probe_period;
             let overdue = self.suspicions.overdue(members, now, limit, period);
             if !overdue.is_empty() {
                 self.with_foca(now, effects, |foca, runtime| {
@@ -271,7 +273,8 @@ impl Membership {
         }
         let identity = member.id().clone();
         let to = identity.gossip;
-        let (named_by_member, unverified) = (false, false);
+        let named_by_member = false;
+        let unverified = false;
         let suspect = foca::Member::new(identity, incarnation, foca::State::Suspect);
         self.with_foca(now, effects, |foca, runtime| {
             foca.apply_many(std::iter::once(suspect), true, runtime)

@@ -383,12 +383,14 @@ impl<'b> Message<'b> {
         let mut reader = Reader::new(bytes);
         let message = match reader.u8()? {
             written @ (tag::WRITE | tag::WRITE_GUARDED) => {
-                let (operation, stamp) = (OperationId(reader.u64()?), reader.u64()?);
+                let operation = OperationId(reader.u64()?);
+                let stamp = reader.u64()?;
                 let guard = match written {
                     tag::WRITE_GUARDED => Some(Version(reader.u64()?)),
                     _ => None,
                 };
-                let (key, record) = (reader.key()?, read_record(&mut reader)?);
+                let key = reader.key()?;
+                let record = read_record(&mut reader)?;
                 Message::Write { operation, stamp, guard, key, record }
             }
             tag::WRITE_REPLY => {
@@ -397,10 +399,11 @@ impl<'b> Message<'b> {
                 Message::WriteReply { operation, outcome }
             }
             tag::READ => {
-                let (operation, stamp) = (OperationId(reader.u64()?), reader.u64()?);
-                let (known, promise) = (Version(reader.u64()?), Version(reader.u64()?));
-                let key = reader.key()?;
-                Message::Read { operation, stamp, known, promise, key }
+                let operation = OperationId(reader.u64()?);
+                let stamp = reader.u64()?;
+                let known = Version(reader.u64()?);
+                let promise = Version(reader.u64()?);
+                Message::Read { operation, stamp, known, promise, key: reader.key()? }
             }
             tag::READ_REPLY => {
                 let operation = OperationId(reader.u64()?);
@@ -408,21 +411,25 @@ impl<'b> Message<'b> {
                 Message::ReadReply { operation, outcome }
             }
             tag::FETCH => {
-                let (operation, epoch) = (OperationId(reader.u64()?), reader.u64()?);
+                let operation = OperationId(reader.u64()?);
+                let epoch = reader.u64()?;
                 Message::Fetch { operation, epoch, key: reader.key()? }
             }
             tag::MERGE => {
                 let ticket = reader.u64()?;
-                let (key, record) = (reader.key()?, read_record(&mut reader)?);
+                let key = reader.key()?;
+                let record = read_record(&mut reader)?;
                 Message::Merge { ticket, key, record }
             }
             tag::MERGED => Message::Merged { ticket: reader.u64()? },
             tag::FORWARD => {
-                let (operation, number) = (OperationId(reader.u64()?), reader.u64()?);
+                let operation = OperationId(reader.u64()?);
+                let number = reader.u64()?;
                 let code = reader.u8()?;
                 let consistency = Consistency::from_code(code & !(FIXED | Route::MASK))
                     .ok_or(CodecError::Unknown)?;
-                let (point, after) = (Point(reader.u32()?), Version(reader.u64()?));
+                let point = Point(reader.u32()?);
+                let after = Version(reader.u64()?);
                 Message::Forward(Forward {
                     operation,
                     route: Route::from_fields(code, number),
@@ -436,8 +443,8 @@ impl<'b> Message<'b> {
             tag::FORWARD_REPLY => {
                 let operation = OperationId(reader.u64()?);
                 let outcome = ForwardOutcome::read(&mut reader)?;
-                let (version, response) = (Version(reader.u64()?), reader.rest());
-                Message::ForwardReply { operation, outcome, version, response }
+                let version = Version(reader.u64()?);
+                Message::ForwardReply { operation, outcome, version, response: reader.rest() }
             }
             _ => return Err(CodecError::Unknown),
         };
@@ -504,7 +511,8 @@ pub(crate) fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
 
 /// Decodes the whole rest as a record.
 pub fn read_record<'b>(reader: &mut Reader<'b>) -> Result<Record<'b>, CodecError> {
-    let (version, bits) = (Version(reader.u64()?), reader.u8()?);
+    let version = Version(reader.u64()?);
+    let bits = reader.u8()?;
     let has = |bit| bits & bit != 0;
     if bits & !bit::KNOWN != 0 || (bits != 0 && !has(bit::LIVE)) {
         return Err(CodecError::Unknown);

@@ -219,7 +219,8 @@ impl RangeTransfer {
             let is = |node: &&NodeIndex| self.sources[node.0 as usize] == state;
             nodes.iter().filter(is).count()
         };
-        let (copied, gone) = (count(Source::Copied), count(Source::Gone));
+        let copied = count(Source::Copied);
+        let gone = count(Source::Gone);
         let wanted = if replication.is_strict() && !self.is_exchange {
             replication.copies_needed(nodes.len()).max(1)
         } else {

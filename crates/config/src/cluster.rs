@@ -317,7 +317,8 @@ impl ClusterConfig {
     /// How long traces of a write may arrive.
     pub fn retention(&self) -> RetentionTimes {
         let drift = RetentionTimes::default().drift;
-        let (operation, hint) = (self.operation_timeout, self.hint_age_max);
+        let operation = self.operation_timeout;
+        let hint = self.hint_age_max;
         RetentionTimes { operation, hint, drift, tombstone: hint + operation + 4 * drift }
     }
 
@@ -530,7 +531,8 @@ impl ClusterConfig {
     fn check_spans(&self) -> Result<(), ConfigError> {
         let within = |span: Duration, (least, most): (Duration, Duration), name: &str| {
             require((least..=most).contains(&span), || {
-                let (span, least) = (shown(span), shown(least));
+                let span = shown(span);
+                let least = shown(least);
                 format!("{name} of {span} is not possible: use {least} to {most:?}")
             })
         };

@@ -75,7 +75,8 @@ impl CoreCluster {
     /// The cluster I/O of core `core`; `None` if it has no coordinator.
     pub(crate) fn new(core: u16, node: &Arc<SharedNode>) -> Option<Self> {
         let links = links_of(core, node).filter(|_| node.config.mode().spreads_keys())?;
-        let (commands, never) = (VecDeque::new(), Instant::default());
+        let commands = VecDeque::new();
+        let never = Instant::default();
         Some(Self {
             core,
             node: node.clone(),
@@ -114,8 +115,10 @@ impl CoreCluster {
         cx: &mut CoreContext<'_>,
         mut observe: impl FnMut(&CoreUpdate),
     ) -> bool {
-        let (engine, now) = (&mut *cx.engine, cx.now);
-        let (mut any, mut has_new_members) = (false, false);
+        let engine = &mut *cx.engine;
+        let now = cx.now;
+        let mut any = false;
+        let mut has_new_members = false;
         while let Some(update) = self.next_update() {
             any = true;
             observe(&update);
@@ -272,7 +275,8 @@ impl CoreCluster {
 
     /// Logs that a circuit breaker has opened or closed.
     fn log_breaker_change(&self, change: BreakerChange) {
-        let (core, of) = (self.core, change.node);
+        let core = self.core;
+        let of = change.node;
         let (level, what) = match change.opened {
             true => (Level::Warn, "opened the circuit breaker and pauses requests to unresponsive"),
             false => (Level::Info, "closed the circuit breaker and resumes requests to"),

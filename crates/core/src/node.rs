@@ -213,13 +213,14 @@ impl SharedNode {
     pub fn new(config: NodeConfig, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, layout, replicated_log } = parts;
         let page_pool = page_pool(&config, &host, layout.is_pooled);
-        let keyspace_events = AtomicU16::new(config.notifications.keyspace_events.bits());
-        let (detail, clock) = (config.prefix_delimiter.is_some(), Clock::start(host.clone()));
+        let detail = config.prefix_delimiter.is_some();
+        let clock = Clock::start(host.clone());
         let journal = config.journal.as_ref().map(|it| SharedJournal::new(it, config.core_count()));
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
             shard_capacity_bytes: config.shard_capacity_bytes(layout),
             page_pool,
+            keyspace_events: AtomicU16::new(config.notifications.keyspace_events.bits()),
             verbosity: AtomicU32::new(config.verbosity.into()),
             requires_login: AtomicBool::new(users.is_some()),
             has_users: AtomicBool::new(users.is_some()),
@@ -266,7 +267,6 @@ impl SharedNode {
             slot_map: Mutex::new(None),
             admin_auth_errors: AtomicU64::new(0),
             admin_denials: AtomicU64::new(0),
-            keyspace_events,
             soft_limit: Mutex::default(),
             micro_clock: Arc::default(),
             flushed_at_millis: AtomicU64::new(0),
@@ -373,7 +373,8 @@ impl SharedNode {
             let fields =
                 fields.iter().map(|(name, value)| (*name, Value::from_dyn_display(*value)));
             let fields: Vec<_> = fields.chain([("kind", kind.name().into())]).collect();
-            let (fields, mut record) = (fields.as_slice(), log::Record::builder());
+            let fields = fields.as_slice();
+            let mut record = log::Record::builder();
             record.level(level).target(module_path!()).key_values(&fields).args(line);
             log::logger().log(&record.build());
         }
@@ -754,7 +755,8 @@ impl SharedNode {
 /// The pages that all shards share, if they can.
 fn page_pool(config: &Config, host: &Host, pools_memory: bool) -> Option<Arc<PagePool>> {
     (pools_memory && config.can_pool_memory()).then(|| {
-        let (host, share_bytes) = (host.clone(), config.shard().memory_bytes);
+        let host = host.clone();
+        let share_bytes = config.shard().memory_bytes;
         Arc::new(PagePool::new(config.core_count(), share_bytes, move |core| host.wake(core)))
     })
 }

@@ -393,7 +393,8 @@ fn write_stat(
 }
 
 fn reply_topology(cx: &mut CoreContext<'_>, to: ReplyTo) {
-    let (core, hash_seed) = (cx.engine.config().core as u16, cx.engine.config().hash_seed);
+    let core = cx.engine.config().core as u16;
+    let hash_seed = cx.engine.config().hash_seed;
     topology::report(cx.node, core, hash_seed, |topology| {
         cx.finish(to, &|reply_context, mut out| {
             if let ReplyForm::Compact(form) = reply_context.form {

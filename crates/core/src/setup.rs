@@ -158,7 +158,8 @@ pub fn script_host(
     mesh: &Mesh,
     hash_secret: HashSecret,
 ) -> Option<Arc<ScriptHost>> {
-    let (scripts, config) = (node.scripts.clone()?, &node.config);
+    let scripts = node.scripts.clone()?;
+    let config = &node.config;
     if config.mode().leads_all_keys() {
         scripts.begin_sharing_beside_log();
     } else if config.cluster.is_some() {

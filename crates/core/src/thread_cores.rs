@@ -155,7 +155,9 @@ impl ThreadCores {
     #[inline]
     pub fn begin_turn(&mut self) -> CoreSet {
         let before = self.now;
-        (self.now, self.uptime) = self.node.clock.now_with_uptime();
+        let (now, uptime) = self.node.clock.now_with_uptime();
+        self.now = now;
+        self.uptime = uptime;
         let micros = self.uptime.as_micros() as u32;
         self.event_loop.borrow_mut().turns.begin_turn(&self.node, micros, self.now != before);
         self.running = CoreSet::default();
@@ -171,13 +173,15 @@ impl ThreadCores {
     /// A core, which begins its turn unless it has, and its neighbours.
     #[inline]
     fn enter(&mut self, number: usize) -> (&mut Core, OtherMembers<'_>) {
-        let (now, micros) = (self.now, self.uptime.as_micros() as u32);
+        let now = self.now;
+        let micros = self.uptime.as_micros() as u32;
         let (below, rest) = self.members.split_at_mut(number);
         let [Some(member), above @ ..] = rest else { unreachable!("the core is on the thread") };
         if self.running.insert(number) {
             member.core.begin_turn(now, micros);
         }
-        let (running, convoy) = (&mut self.running, &mut self.convoy);
+        let running = &mut self.running;
+        let convoy = &mut self.convoy;
         let has_shared_writes = &mut self.has_shared_writes;
         (
             &mut member.core,
@@ -265,7 +269,8 @@ impl ThreadCores {
     #[inline]
     fn exchange(&mut self) {
         let mut due = mem::take(&mut self.runnable);
-        let (is_alone, mut exhausted) = (self.moves.member_count() == 1, CoreSet::default());
+        let is_alone = self.moves.member_count() == 1;
+        let mut exhausted = CoreSet::default();
         for round in 1.. {
             due |= &(self.node.host.placement().take_notified(self.thread) & &self.present);
             if due.is_empty() {

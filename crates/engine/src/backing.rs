@@ -116,8 +116,8 @@ impl Engine {
         if request.operation.may_change() {
             self.record_written(session, [request.full_key()]);
         }
-        let (pipeline, order) =
-            (&mut session.pipeline, self.order_of(&request, reply_context.form));
+        let pipeline = &mut session.pipeline;
+        let order = self.order_of(&request, reply_context.form);
         let is_own = owner == self.router.core();
         self.traffic.taken += 1;
         self.traffic.forwarded += u64::from(!is_own);
@@ -195,7 +195,7 @@ impl Engine {
             if let Some((id, response)) = self.waiters().arrived.pop_front() {
                 self.end_attempt(id, &response, now, links);
             } else if let Some((id, consistency, message)) = self.waiters().next_ready(now) {
-                self.attempt_backed((id, consistency), message, now, links);
+                self.attempt_backed(id, consistency, message, now, links);
             } else {
                 return self.has_replies();
             }
@@ -217,7 +217,8 @@ impl Engine {
     /// Executes the encoded request of waiter `id`, or passes it to the coordinator.
     fn attempt_backed(
         &mut self,
-        (id, consistency): (u64, Consistency),
+        id: u64,
+        consistency: Consistency,
         message: Vec<u8>,
         now: Instant,
         links: &mut (impl PeerOutbox + ?Sized),
@@ -304,7 +305,8 @@ impl Engine {
         if self.admission.loading() != crate::LoadingState::Full {
             return BackingError::Loading.response();
         }
-        let (key, hash) = (request.key, request.hash);
+        let key = request.key;
+        let hash = request.hash;
         // If the row changes back, another delivery can still store the write, so it is not repeated.
         let is_doubtful =
             report.outcome == WorkOutcome::Conflict && !self.storage.shard.has_sole_delivery(hash);

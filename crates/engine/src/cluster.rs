@@ -230,7 +230,8 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
 
     fn end_query(&mut self, requester: ClientRef, reply: Option<&[u8]>) {
         if requester.core == FOR_QUERY {
-            let (owner, number) = (requester.generation, requester.connection);
+            let owner = requester.generation;
+            let number = requester.connection;
             return self.replies.queries.push(QueryEvent::Ended(
                 owner,
                 number,
@@ -513,8 +514,10 @@ impl Engine {
     /// [`QueryEvent::Ended`].
     pub fn query_peer(
         &mut self,
-        (owner, number): (u32, u32),
-        (to, body): (Peer, &[u8]),
+        owner: u32,
+        number: u32,
+        to: Peer,
+        body: &[u8],
         now: Instant,
         links: &mut impl PeerOutbox,
     ) {
@@ -655,7 +658,9 @@ impl Engine {
     /// Starts an ack count for a key of this core. [`Engine::take_ack_counts`] returns the result.
     pub fn begin_ack_count(
         &mut self,
-        (requester, key, ack_count): (AckCountRequester, Key<'_>, AckCount),
+        requester: AckCountRequester,
+        key: Key<'_>,
+        ack_count: AckCount,
         now: Instant,
         links: &mut impl PeerOutbox,
     ) {

@@ -81,7 +81,8 @@ impl Engine {
     fn wait(
         &self,
         request: &mut Request<'_>,
-        (order, is_own): (Order, bool),
+        order: Order,
+        is_own: bool,
         reply_context: &ReplyContext<'_>,
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
@@ -184,7 +185,8 @@ impl Engine {
     pub(super) fn defer(
         router: &Router,
         pipeline: &mut Pipeline,
-        (request, reply_context): (&Request<'_>, &ReplyContext<'_>),
+        request: &Request<'_>,
+        reply_context: &ReplyContext<'_>,
         order: Order,
         value_bytes: Option<u32>,
     ) {
@@ -194,7 +196,8 @@ impl Engine {
     /// Whether a request must be put off until a blocked client has taken its elements.
     #[inline]
     pub(super) fn yields_to_blocked(&mut self, request: &Request<'_>) -> bool {
-        let (operation, cluster) = (&request.operation, &self.storage.cluster);
+        let operation = &request.operation;
+        let cluster = &self.storage.cluster;
         self.storage.shard.holds_back(request.hash, || {
             cluster.is_none() && operation.is_on_collection() && !operation.is_short_write()
         })
@@ -216,7 +219,7 @@ impl Engine {
         self.commands.call(&reply_context.form);
         let order = self.order_of(request, reply_context.form);
         if pipeline.conflicts(order) {
-            return Self::defer(&self.router, pipeline, (request, reply_context), order, None);
+            return Self::defer(&self.router, pipeline, request, reply_context, order, None);
         }
         if is_here && (!order.is_serial() || pipeline.is_empty() && !self.must_queue(request.hash))
         {
@@ -230,7 +233,7 @@ impl Engine {
             true => self.wait_in_series(request, order, reply_context, pipeline, outbox),
             false => {
                 let is_own = *owner == self.router.core() && point.is_none();
-                self.wait(request, (order, is_own), reply_context, pipeline, outbox)
+                self.wait(request, order, is_own, reply_context, pipeline, outbox)
             }
         };
         let consistency = reply_context.form.consistency(pipeline.consistency);
@@ -261,7 +264,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
     ) {
         if self.yields_to_blocked(request) {
-            return Self::defer(&self.router, pipeline, (request, reply_context), order, Some(0));
+            return Self::defer(&self.router, pipeline, request, reply_context, order, Some(0));
         }
         if let Some(reply_limit) = request.operation.reply_limit() {
             *reply_limit = ReplyLimit(COPIED_BYTES_MAX);
@@ -269,8 +272,14 @@ impl Engine {
         let mut failure = Failure::default();
         self.storage.execute_standalone(request, now, |response| match response {
             Response::ReplyTooLarge { value_bytes, .. } => {
-                let asked = (&*request, reply_context);
-                Self::defer(&self.router, pipeline, asked, order, Some(*value_bytes));
+                Self::defer(
+                    &self.router,
+                    pipeline,
+                    request,
+                    reply_context,
+                    order,
+                    Some(*value_bytes),
+                );
             }
             response => {
                 failure = Failure::of(&reply_context.form, response);
@@ -328,12 +337,15 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Awaited {
-        let (mut from, mut left, work) = (0, LOOKED_UP_MAX, self.storage.shard.work());
+        let mut from = 0;
+        let mut left = LOOKED_UP_MAX;
+        let work = self.storage.shard.work();
         while let Some(position) = pipeline.next_deferred(from)
             && !out.is_full()
         {
             from = position + 1;
-            let (deferred, order) = (pipeline.deferred(position), pipeline.order(position));
+            let deferred = pipeline.deferred(position);
+            let order = pipeline.order(position);
             if pipeline.is_behind(position) || needs_slices(deferred) {
                 continue;
             }
@@ -378,7 +390,7 @@ impl Engine {
                 };
                 let limited = reply_limit.is_limited();
                 let (sequence, deferred) = pipeline.undefer(position, Allowed::default(), limited);
-                self.execute_deferred(sequence, (&deferred, reply_limit), pipeline, now, out);
+                self.execute_deferred(sequence, &deferred, reply_limit, pipeline, now, out);
                 from = 0;
                 continue;
             }
@@ -401,9 +413,11 @@ impl Engine {
         if outbox.is_full() || (point.is_some() && self.storage.is_saturated()) {
             return Err(Awaited::Others);
         }
-        let (deferred, order) = (pipeline.deferred(position), pipeline.order(position));
+        let deferred = pipeline.deferred(position);
+        let order = pipeline.order(position);
         let mut request = codec::decode_request(&deferred.request).expect("encoded by a core");
-        let (owner, is_backed) = (self.router.owner(&request), self.is_backed(&request));
+        let owner = self.router.owner(&request);
+        let is_backed = self.is_backed(&request);
         let is_own = owner == self.router.core();
         let is_read = self.needs_reply_limit(&mut request.operation);
         let allowed =
@@ -501,7 +515,8 @@ impl Engine {
     fn execute_deferred(
         &mut self,
         sequence: u32,
-        (deferred, reply_limit): (&Deferred, ReplyLimit),
+        deferred: &Deferred,
+        reply_limit: ReplyLimit,
         pipeline: &mut Pipeline,
         now: Instant,
         out: &mut impl BoundedOutput,

@@ -93,8 +93,8 @@ impl Engine {
                 self.storage.hooks.monitor_batch(&batch, &input[begun..]);
                 self.admit(session, (&mut batch, &mut beyond), context.now, out, outbox);
             }
-            let (before, timed) =
-                (self.storage.shard.work(), timing::before_batch(&self.commands, &batch, outbox));
+            let before = self.storage.shard.work();
+            let timed = timing::before_batch(&self.commands, &batch, outbox);
             // One unit is always charged for a non-request step, even if there is none.
             let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
             if self.is_contended_for(session, &batch) {
@@ -115,8 +115,15 @@ impl Engine {
             taken += WORK_WEIGHT * self.storage.shard.work().wrapping_sub(before);
             session.spend(taken);
             self.asked_keys.record(self.traffic.taken, &batch, context.now);
-            if let Some(timed) = timed {
-                timing::report_batch(&self.commands, timed, &batch, &session.pipeline, outbox);
+            if let Some((command, calls_before)) = timed {
+                timing::report_batch(
+                    &self.commands,
+                    command,
+                    calls_before,
+                    &batch,
+                    &session.pipeline,
+                    outbox,
+                );
             }
             match beyond {
                 None => {}
@@ -464,14 +471,15 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) {
-        let (pipeline, mut batch) = (&mut session.pipeline, batch.iter_mut().peekable());
+        let pipeline = &mut session.pipeline;
+        let mut batch = batch.iter_mut().peekable();
         while let Some(asked) = batch.next() {
             let is_here = asked.owner == self.router.core();
             self.traffic.taken += 1;
             self.traffic.forwarded += u64::from(!is_here);
             let ParsedRequest { request, reply_context, .. } = &*asked;
-            let (locks, order) =
-                (&self.transactions.locks, self.order_of(request, reply_context.form));
+            let locks = &self.transactions.locks;
+            let order = self.order_of(request, reply_context.form);
             let value_bytes = if order.is_serial()
                 && !reply_context.form.is_among_keys()
                 && self.awaited_keys().is_some_and(|keys| keys.could_be_passed_by(asked))
@@ -493,7 +501,7 @@ impl Engine {
                 continue;
             };
             self.commands.call(&reply_context.form);
-            Self::defer(&self.router, pipeline, (request, reply_context), order, value_bytes);
+            Self::defer(&self.router, pipeline, request, reply_context, order, value_bytes);
         }
     }
 

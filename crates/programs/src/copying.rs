@@ -170,21 +170,22 @@ impl Copying {
             kind => (KeyEvent::RenameTo, kind == ProgramKind::Rename),
         };
         let target = (target.bytes.to_vec(), Some(target.database));
-        let (source, moves) = (Some(source.into()), call.kind.takes());
-        let copying = Self::to(target, CopyStage::ReadString, event);
+        let source = Some(source.into());
+        let moves = call.kind.takes();
+        let copying = Self::to(target.0, target.1, CopyStage::ReadString, event);
         Self { source, moves, may_stay: moves, replaces, next: Some(0), ..copying }
     }
 
     /// `KEY MILLISECONDS PAYLOAD [OPTION...]`, whose options have been checked.
     pub(crate) fn restoring(mut arguments: Arguments<'_>) -> Self {
         let key = arguments.next().unwrap_or_default().to_vec();
-        let mut copying = Self::to((key, None), CopyStage::Target, KeyEvent::Restore);
+        let mut copying = Self::to(key, None, CopyStage::Target, KeyEvent::Restore);
         let millis =
             arguments.next().and_then(integer).filter(|it| *it > 0).map(i64::cast_unsigned);
         // Any other payload is decoded as one of Redis. Its errors are reported unless the key
         // already exists.
         let payload = arguments.next().unwrap_or_default();
-        (copying.strings, copying.value_type) = match dump::read(payload) {
+        let (strings, value_type) = match dump::read(payload) {
             Some((strings @ [_, ..], Dumped::Collection(value_type))) => {
                 (strings.into(), value_type)
             }
@@ -194,6 +195,8 @@ impl Copying {
             }
             _ => (payload.into(), ValueType::String),
         };
+        copying.strings = strings;
+        copying.value_type = value_type;
         copying.usage = dump::usage_option(arguments).map_or(Vec::new(), |option| option.0.into());
         copying.replaces = { arguments }.any(|word| is(word, "REPLACE"));
         match arguments.any(|word| is(word, "ABSTTL")) {
@@ -203,11 +206,11 @@ impl Copying {
         copying
     }
 
-    fn to(target: (Vec<u8>, Option<Database>), stage: CopyStage, event: KeyEvent) -> Self {
+    fn to(key: Vec<u8>, database: Option<Database>, stage: CopyStage, event: KeyEvent) -> Self {
         Self {
             stage,
             source: None,
-            target,
+            target: (key, database),
             moves: false,
             may_stay: false,
             announces: false,
@@ -276,7 +279,8 @@ impl Copying {
 
     /// Gives up renaming the value in place, and returns the stage that copies it.
     fn copy_instead(&mut self) -> CopyStage {
-        (self.may_stay, self.form) = (false, Form::Pieces);
+        self.may_stay = false;
+        self.form = Form::Pieces;
         match self.stage {
             CopyStage::PrepareRename { is_string: false } => CopyStage::CopyOut,
             _ => CopyStage::ReadString,
@@ -358,7 +362,9 @@ impl Copying {
     /// The next strings to add, and their number. Elements, and fields with a TTL, stay whole.
     fn piece(&self) -> (&[u8], usize) {
         let all = &self.strings[self.added_bytes..];
-        let (mut rest, mut count, mut name) = (Arguments(all), 0, None);
+        let mut rest = Arguments(all);
+        let mut count = 0;
+        let mut name = None;
         loop {
             let bytes = all.len() - rest.0.len();
             let Some(string) = rest.next() else { return (all, count) };
@@ -384,7 +390,8 @@ impl Copying {
         self.stage = match decoded {
             Ok(None) => return ProgramStep::Worked(DECODING_COST),
             Ok(Some(value)) => {
-                (self.strings, self.value_type) = (value.content, value.value_type);
+                self.strings = value.content;
+                self.value_type = value.value_type;
                 if self.value_type == ValueType::String {
                     self.form = Form::String(0);
                     CopyStage::StoreWhole
@@ -393,7 +400,8 @@ impl Copying {
                 }
             }
             Err(RdbFault::TooLong) if context.capacity < context.capacity_max => {
-                (self.stage, self.decoder) = (CopyStage::Target, None);
+                self.stage = CopyStage::Target;
+                self.decoder = None;
                 let bytes = DECODING_GROWTH * context.capacity.max(self.strings.len());
                 return ProgramStep::NeedsCapacity(bytes.min(context.capacity_max));
             }
@@ -439,7 +447,8 @@ impl Copying {
         else {
             return None;
         };
-        (self.strings, self.added_bytes) = (all[..all.len() - strings.0.len()].to_vec(), 0);
+        self.strings = all[..all.len() - strings.0.len()].to_vec();
+        self.added_bytes = 0;
         self.next = (next < count).then_some(next as usize);
         Some(CopyStage::Add)
     }
@@ -517,7 +526,8 @@ impl Program for Copying {
         if matches!(self.stage, CopyStage::PrepareRename { .. }) && !self.is_within_shard(context) {
             self.stage = self.copy_instead();
         }
-        let (stage, deadline) = (self.stage, self.deadline);
+        let stage = self.stage;
+        let deadline = self.deadline;
         self.has_default_ttl = context.default_ttl.is_some();
         if stage == CopyStage::ReadString {
             self.announces = self.moves && context.orders_events;
@@ -597,7 +607,8 @@ impl Program for Copying {
                 _ => CopyStage::StoreWhole,
             },
             (CopyStage::ReadString, Response::Hit(hit)) => {
-                (self.strings, self.deadline) = (hit.value.to_vec(), hit.deadline);
+                self.strings = hit.value.to_vec();
+                self.deadline = hit.deadline;
                 self.form = Form::String(hit.flags);
                 self.after_source()
             }

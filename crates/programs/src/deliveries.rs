@@ -22,9 +22,7 @@ pub(crate) fn deliver(
     let limit = if requester.has_changed { ReplyLimit::FULL } else { requester.reply_limit() };
     let millis = requester.context.now.as_millis() as usize;
     let write = |words: &mut Words<'_>| write(words.number(millis));
-    requester
-        .call_within(key, (function, limit), EventOverride::AsUsual, write)
-        .and_then(Reply::data)
+    requester.call_within(key, function, limit, EventOverride::AsUsual, write).and_then(Reply::data)
 }
 
 /// The elements of several lists, in order.

@@ -44,11 +44,11 @@ impl Work for Merge {
             return Err(Stop::reply(|out| out.integer(self.union.count())));
         };
         requester.has_changed = true;
-        let (set, reported) =
-            ((KeyCommand::Set, ReplyLimit::FULL), EventOverride::As(KeyEvent::PfAdd));
-        let reply = requester.call_within(target, set, reported, |words| {
-            words.push(self.union.to_bytes()).push("KEEPTTL");
-        });
+        let reported = EventOverride::As(KeyEvent::PfAdd);
+        let reply =
+            requester.call_within(target, KeyCommand::Set, ReplyLimit::FULL, reported, |words| {
+                words.push(self.union.to_bytes()).push("KEEPTTL");
+            });
         Err(Stop::Reply(reply?.data()?))
     }
 }

@@ -112,7 +112,8 @@ impl Reader {
         };
         let reply = requester.call_within(
             &self.key,
-            (function, reply_limit),
+            function,
+            reply_limit,
             EventOverride::AsUsual,
             |words| {
                 words.number(first).number(first + count - 1);

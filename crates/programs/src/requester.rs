@@ -227,14 +227,15 @@ impl Requester {
         function: KeyCommand,
         write: impl FnOnce(&mut Words<'_>),
     ) -> Step<Reply> {
-        self.call_within(key, (function, self.reply_limit()), EventOverride::AsUsual, write)
+        self.call_within(key, function, self.reply_limit(), EventOverride::AsUsual, write)
     }
 
     /// Like `call_with`, with an explicit reply limit and keyspace event.
     pub(crate) fn call_within(
         &mut self,
         key: &[u8],
-        (function, reply_limit): (KeyCommand, ReplyLimit),
+        function: KeyCommand,
+        reply_limit: ReplyLimit,
         reported: EventOverride,
         write: impl FnOnce(&mut Words<'_>),
     ) -> Step<Reply> {
@@ -284,7 +285,8 @@ impl Requester {
         key.clone_into(&mut self.key);
         self.arguments.clear();
         write(&mut Words(&mut self.arguments));
-        (self.wish, self.reported) = (wish, reported);
+        self.wish = wish;
+        self.reported = reported;
         Err(Stop::Asked)
     }
 

@@ -88,7 +88,7 @@ fn change(
     event: EventOverride,
     write: impl FnOnce(&mut Words<'_>),
 ) -> Step<usize> {
-    let reply = requester.call_within(key, (function, ReplyLimit::FULL), event, write);
+    let reply = requester.call_within(key, function, ReplyLimit::FULL, event, write);
     let count = reply.and_then(Reply::count)?;
     requester.has_changed |= count > 0;
     requester.completes_change = requester.has_changed;

@@ -89,7 +89,7 @@ impl Target {
         };
         let is_first = self.batches == 0 && *key == self.key;
         let reported = if is_first { EventOverride::As(self.event) } else { EventOverride::Not };
-        let reply = requester.call_within(key, (function, ReplyLimit::FULL), reported, |words| {
+        let reply = requester.call_within(key, function, ReplyLimit::FULL, reported, |words| {
             for Element { name, score } in batch {
                 if function == KeyCommand::ZAdd {
                     words.push(written_score(*score));

@@ -317,7 +317,8 @@ impl ScriptRun {
                 is_busy: false.into(),
             });
             self.node.long_scripts().push(Arc::clone(&long));
-            (self.run_time, self.measured_at) = (Duration::ZERO, now);
+            self.run_time = Duration::ZERO;
+            self.measured_at = now;
             long
         });
         let elapsed = now.saturating_sub(mem::replace(&mut self.measured_at, now));
@@ -349,8 +350,12 @@ impl ScriptRun {
 
     fn reset(&mut self, command: RespCommand, version3: bool) {
         assert!(self.is_done(), "one command at a time");
-        (self.command, self.version3, self.has_written, self.calls) = (command, version3, false, 0);
-        (self.seed, self.is_aborted) = (None, false);
+        self.command = command;
+        self.version3 = version3;
+        self.has_written = false;
+        self.calls = 0;
+        self.seed = None;
+        self.is_aborted = false;
         self.buffer.clear();
     }
 
@@ -368,7 +373,8 @@ impl ScriptRun {
     ) -> Result<(), String> {
         use RespCommand::*;
         let is_function = matches!(self.command, FCall | FCallRo);
-        let (all, name) = (arguments.0, arguments.next().unwrap_or_default());
+        let all = arguments.0;
+        let name = arguments.next().unwrap_or_default();
         let keys = match arguments.next().and_then(integer).map(usize::try_from) {
             None if is_function => Err("ERR Bad number of keys provided"),
             None => Err("ERR value is not an integer or out of range"),
@@ -406,7 +412,8 @@ impl ScriptRun {
         let is_full = self.known[usize::from(is_function)].len() > KNOWN_MAX.0
             || self.known_bytes > KNOWN_MAX.1;
         if mem::replace(&mut self.edition, edition) != edition || is_full {
-            (self.known, self.known_bytes) = Default::default();
+            self.known = Default::default();
+            self.known_bytes = 0;
         }
         let known = &mut self.known[usize::from(is_function)];
         if name.len() > code::NAME_BYTES_MAX {
@@ -460,7 +467,8 @@ impl ScriptRun {
 
     /// `FUNCTION LOAD [REPLACE] text`
     fn load(&mut self, arguments: Arguments<'_>) -> Result<(), String> {
-        let (mut policy, mut rest) = (Policy::Append, arguments);
+        let mut policy = Policy::Append;
+        let mut rest = arguments;
         for _ in 1..arguments.count() {
             match rest.next().unwrap_or_default() {
                 word if word.eq_ignore_ascii_case(b"REPLACE") => policy = Policy::Replace,
@@ -513,7 +521,8 @@ impl ScriptRun {
     /// Delays the reply to a library change until the change is on the disk, if it must be.
     fn keep_libraries(&mut self) {
         if self.node.keeping.has_writer() && !self.is_patient {
-            (self.stage, self.has_written) = (ScriptStage::Changed { has_paused: false }, true);
+            self.stage = ScriptStage::Changed { has_paused: false };
+            self.has_written = true;
         } else {
             self.announce_libraries();
         }
@@ -532,7 +541,8 @@ impl ScriptRun {
         }
         let cluster = self.node.sharing.record_change();
         if disk.is_some() || cluster > 0 {
-            (self.stage, self.has_written) = (ScriptStage::Keeping { disk, cluster }, true);
+            self.stage = ScriptStage::Keeping { disk, cluster };
+            self.has_written = true;
         }
     }
 
@@ -639,7 +649,8 @@ impl Scripts {
         command: RespCommand,
         words: &[&[u8]],
     ) -> Result<(), String> {
-        let (mut run, mut arguments) = (ScriptRun::new(Arc::clone(self)), Vec::new());
+        let mut run = ScriptRun::new(Arc::clone(self));
+        let mut arguments = Vec::new();
         run.is_patient = true;
         words.iter().for_each(|word| Arguments::push(&mut arguments, word));
         run.begin(command, Arguments(&arguments), false);

@@ -275,7 +275,8 @@ impl Allocator {
 
     #[inline(never)]
     fn record_outgrown(&mut self, head: &Head, items: &Items) {
-        let (bytes, slab) = (head.value_bytes(items.memory()), items.slab());
+        let bytes = head.value_bytes(items.memory());
+        let slab = items.slab();
         if 2 * bytes > slab.pages_reachable() as usize * slab.page_bytes() {
             self.outgrown = Some(Box::new((head.full_key(items.memory()).into(), bytes)));
         }

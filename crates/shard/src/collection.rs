@@ -181,7 +181,7 @@ impl Shard {
             return Response::OutOfMemory;
         }
         let (call, time) = &timed_call(call, now);
-        let (found, value_type) = match self.find_for(request, (call, &long), (*time, now)) {
+        let (found, value_type) = match self.find_for(request, call, &long, *time, now) {
             Ok(found) => found,
             Err(refusal) => return refusal,
         };
@@ -201,7 +201,8 @@ impl Shard {
         let has_changed = self.run_slice(call, head, &mut collection, &mut long, now);
         let has_failed = has_changed && is_out_of_memory(&self.scratch.reply);
         let has_changed = has_changed && (changes_blocks.is_some() || !has_failed);
-        let (mut has_elements, bytes) = (collection.count() > 0, collection.bytes());
+        let mut has_elements = collection.count() > 0;
+        let bytes = collection.bytes();
         let is_kept = self.return_collection(request, found, collection, has_changed, now);
         if has_failed && has_changed && !is_lent {
             self.evict_if_torn(request, call, now);
@@ -287,10 +288,13 @@ impl Shard {
     fn find_for(
         &mut self,
         request: &Request<'_>,
-        (call, long): (&Call<'_>, &Continuation),
-        (time, now): (Instant, Instant),
+        call: &Call<'_>,
+        long: &Continuation,
+        time: Instant,
+        now: Instant,
     ) -> Result<(Option<(Entry, Head)>, ValueType), Response<'static>> {
-        let (found, wanted) = (self.find_collection(request, now), call.function.value_type());
+        let found = self.find_collection(request, now);
+        let wanted = call.function.value_type();
         match found.map(|(_, head)| (self.items.type_of(&head), head)) {
             Some((any, _)) if call.function == KeyCommand::Dump => Ok((found, any)),
             Some((other, _)) if other != wanted => Err(match fault_of_count(call) {
@@ -379,7 +383,8 @@ impl Shard {
         let head = found.map(|(_, head)| head);
         let chain = head.and_then(|head| head.chain(self.items.memory()));
         if let Some(chain) = chain {
-            let (count, bytes) = (collection.count(), collection.bytes());
+            let count = collection.count();
+            let bytes = collection.bytes();
             self.items.chain_mut(chain).collection = Some(collection);
             let head = head.expect("it has a chain");
             if count == 0 {
@@ -404,10 +409,12 @@ impl Shard {
         }
         let value_type = collection.value_type();
         if let Some(packed) = collection.packed(self.versions.has_tombstones()) {
-            let stored = (value_type, Stored::Packed(packed));
+            let stored = Stored::Packed(packed);
             let is_kept = head.is_some_and(|head| {
                 overwrite_packed(&head, packed, Fit::Snug, &mut self.items, &mut self.versions)
-            }) || self.place_collection(request, head, stored, now).is_some()
+            }) || self
+                .place_collection(request, head, value_type, stored, now)
+                .is_some()
                 || head.is_some_and(|head| {
                     overwrite_packed(&head, packed, Fit::Any, &mut self.items, &mut self.versions)
                 });
@@ -417,7 +424,7 @@ impl Shard {
         let bytes = collection.bytes();
         let chain = Chain { spans: Vec::new(), collection: Some(collection) };
         let chain = self.items.add_chain(chain);
-        match self.place_collection(request, head, (value_type, Stored::Large(chain, bytes)), now) {
+        match self.place_collection(request, head, value_type, Stored::Large(chain, bytes), now) {
             Some(item) => {
                 self.items.adopt_pieces(chain, item);
                 true
@@ -437,7 +444,8 @@ impl Shard {
         &mut self,
         request: &Request<'_>,
         old: Option<Head>,
-        (value_type, stored): (ValueType, Stored<'_>),
+        value_type: ValueType,
+        stored: Stored<'_>,
         now: Instant,
     ) -> Option<ItemRef> {
         let expires = match &old {
@@ -499,9 +507,11 @@ impl Shard {
         let accessed = self.allocator.access_time_new(item, request.hash, now, &mut self.items);
         let code =
             if shape.has(HAS_TTL) { self.items.deadline_code(item, deadline, now) } else { 0 };
-        let (version, epoch) = (self.versions.take_cas(), self.items.flush().epoch);
+        let version = self.versions.take_cas();
+        let epoch = self.items.flush().epoch;
         let memory = self.items.memory_mut();
-        let (key_len, marks) = (shape.key_len(), item::BINARY_KEY | item::FETCHED);
+        let key_len = shape.key_len();
+        let marks = item::BINARY_KEY | item::FETCHED;
         shape.write(memory, item, version, accessed, key_len, marks, epoch, 0, code, chain);
         let at = item::offset(item) + shape.key_offset();
         memory[at..at + request.key.len()].copy_from_slice(request.key);
@@ -544,7 +554,8 @@ impl crate::Shard {
 
 /// Records a large collection's new size.
 fn record_length(head: &Head, bytes: usize, items: &mut Items, versions: &mut Versions) {
-    let (before, bytes) = (head.value_bytes(items.memory()), bytes.min(u32::MAX as usize));
+    let before = head.value_bytes(items.memory());
+    let bytes = bytes.min(u32::MAX as usize);
     let version = versions.take_cas();
     items.account_resize(head.item, before, bytes);
     let memory = items.memory_mut();
@@ -566,7 +577,8 @@ fn overwrite_packed(
     if shape.chunk_bytes() > capacity || (fit == Fit::Snug && 2 * shape.chunk_bytes() < capacity) {
         return false;
     }
-    let (at, before) = (head.value_offset(memory), head.value_bytes(memory));
+    let at = head.value_offset(memory);
+    let before = head.value_bytes(memory);
     let version = versions.take_cas();
     items.account_resize(head.item, before, packed.len());
     let memory = items.memory_mut();

@@ -132,7 +132,7 @@ impl Shard {
     }
 
     /// Checkpoints a key's large collection until [`Shard::end_checkpoints`].
-    pub fn checkpoint(&mut self, (key, hash): (&[u8], KeyHash), now: Instant) {
+    pub fn checkpoint(&mut self, key: &[u8], hash: KeyHash, now: Instant) {
         self.finish_backlog(key, hash, now);
         if let Some(head) = self.collection_of(&naming((key, hash)), now) {
             self.checkpoints.add_checkpoint(key, hash, head, &mut keyspace!(self));

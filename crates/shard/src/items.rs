@@ -179,7 +179,7 @@ impl Items {
     /// Like `hit`, with a known `class` and key length.
     #[inline(always)]
     pub(super) fn hit_in(&self, class: u8, key_bytes: usize, head: &Head, now: Instant) -> Hit<'_> {
-        self.hit_until(self.deadline_of(head), (class, key_bytes), head, now)
+        self.hit_until(self.deadline_of(head), class, key_bytes, head, now)
     }
 
     /// The deadline for which the code in the item's TTL block stands.
@@ -203,7 +203,8 @@ impl Items {
     pub(super) fn hit_until(
         &self,
         deadline: Deadline,
-        (class, key_bytes): (u8, usize),
+        class: u8,
+        key_bytes: usize,
         head: &Head,
         now: Instant,
     ) -> Hit<'_> {

@@ -200,8 +200,8 @@ impl Shard {
         );
         assert!(core < core_count);
         let hash_secret: &HashSecret = hash_secret.borrow();
-        let (policy_seed, seed) =
-            (hash_secret.seed(core.into()), hash_secret.seed(COLLECTION_SEED));
+        let policy_seed = hash_secret.seed(core.into());
+        let seed = hash_secret.seed(COLLECTION_SEED);
         let mut items = Items::new(config, hash_secret.clone());
         let mut shard = Shard {
             has_work: false,

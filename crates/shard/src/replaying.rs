@@ -226,7 +226,8 @@ impl Shard {
         mut apply: impl FnMut(&mut Self, &JournalRecord<'_>) -> LoadOutcome,
     ) -> u64 {
         self.observers.resolve_changes(&self.items, &self.versions);
-        let (mut feed, mut left_out) = (self.observers.suspend_feed(), 0);
+        let mut feed = self.observers.suspend_feed();
+        let mut left_out = 0;
         let overdraft = self.allocator.allow_overdraft(Overdraft::Restore);
         for change in JournalRecords::new(batch) {
             self.items.run_deferred_free(&mut self.observers);
@@ -369,7 +370,8 @@ impl Shard {
     ) -> Deadline {
         // A leader does not log a long string again after the snapshots of its followers.
         let is_long = !(saved.is_first && saved.is_last) || record.content.len() >= LONG_BYTES;
-        let (key, may_be_postponed) = (record.key, is_long && self.items.wheel().is_held());
+        let key = record.key;
+        let may_be_postponed = is_long && self.items.wheel().is_held();
         match saved.value_type {
             ValueType::String if !may_be_postponed => {
                 self.overdue.iter_mut().for_each(|overdue| forget(overdue, key));
@@ -411,7 +413,8 @@ impl Shard {
             return if stored.is_ok() { LoadOutcome::Done } else { LoadOutcome::NoSpace };
         }
         self.record_replayed(key, version);
-        let (is_last, idle_seconds) = (true, 0);
+        let is_last = true;
+        let idle_seconds = 0;
         let item = SavedItem {
             is_first,
             is_last,

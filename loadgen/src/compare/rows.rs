@@ -176,7 +176,9 @@ pub(crate) fn read(path: &Path, compare: &args::Compare) -> Result<Vec<Row>, Err
 
 /// Splits at spaces, except within single or double quotes.
 fn words(line: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     for c in line.chars() {
         match (quote, c) {
             (Some(open), c) if c == open => quote = None,

@@ -84,14 +84,16 @@ impl CpuTime {
         let user = self.user_ticks.saturating_sub(earlier.user_ticks) as f64;
         let system = self.system_ticks.saturating_sub(earlier.system_ticks) as f64;
         let share = if user + system > 0.0 { user / (user + system) } else { 0.5 };
-        let (mut total_ns, mut busiest_ns) = (0.0, 0.0f64);
+        let mut total_ns = 0.0;
+        let mut busiest_ns = 0.0f64;
         for (id, run_ns) in &self.threads {
             let before = earlier.threads.iter().find(|(before, _)| before == id);
             let used_ns = run_ns.saturating_sub(before.map_or(0, |(_, ns)| *ns)) as f64;
             total_ns += used_ns;
             busiest_ns = busiest_ns.max(used_ns);
         }
-        let (user_ns, system_ns) = (total_ns * share, total_ns * (1.0 - share));
+        let user_ns = total_ns * share;
+        let system_ns = total_ns * (1.0 - share);
         CpuUse { total_ns, user_ns, system_ns, busiest_ns }
     }
 }

@@ -114,9 +114,12 @@ pub(crate) struct Connections<'a> {
 impl<'a> Connections<'a> {
     /// The connections of thread `thread`, none of them made yet.
     pub(crate) fn new(shared: &'a Shared, thread: usize, count: usize) -> Self {
-        let (plan, workload) = (&shared.plan, &shared.workload);
-        let (version, routes) = (plan.directory.version(), plan.directory.current());
-        let (threads, endpoints) = (plan.cpus.len(), routes.endpoints().len());
+        let plan = &shared.plan;
+        let workload = &shared.workload;
+        let version = plan.directory.version();
+        let routes = plan.directory.current();
+        let threads = plan.cpus.len();
+        let endpoints = routes.endpoints().len();
         let schedule = match plan.pace {
             LoadMode::Closed => None,
             LoadMode::Open { rate, arrival } => {
@@ -374,7 +377,8 @@ impl<'a> Connections<'a> {
                 SocketEvent::Sent { slot, buffer } => self.slots[slot].spare = buffer,
                 SocketEvent::Connected { slot } => {
                     let entry = &mut self.slots[slot];
-                    (entry.state, entry.backoff) = (State::Open, BACKOFF_FIRST);
+                    entry.state = State::Open;
+                    entry.backoff = BACKOFF_FIRST;
                     entry.connection.log_in(self.shared.plan.login.as_ref());
                     entry.connection.tunnel = self.shared.plan.tls.as_ref().map(Connector::connect);
                     entry.progress_ns = now_ns;
@@ -439,7 +443,8 @@ impl<'a> Connections<'a> {
 
     fn received(&mut self, slot: u32, bytes: &[u8], now_ns: u64) {
         let Self { shared, slots, recorder, totals, faults, waiting, window_ns, .. } = self;
-        let (plan, workload) = (&shared.plan, &shared.workload);
+        let plan = &shared.plan;
+        let workload = &shared.workload;
         let entry = &mut slots[slot as usize];
         if entry.state != State::Open {
             return;
@@ -448,7 +453,8 @@ impl<'a> Connections<'a> {
         let before = *waiting;
         let closed = plan.pace == LoadMode::Closed;
         // Fill a miss: with the value, or the counter.
-        let (mut followers, mut redirected) = (Vec::new(), Vec::new());
+        let mut followers = Vec::new();
+        let mut redirected = Vec::new();
         let address = &entry.address;
         let result = entry.connection.receive(workload, bytes, |pending, keys, outcome| {
             *waiting -= 1;

@@ -44,7 +44,8 @@ pub(crate) fn run(
 
 /// Opens all connections, with one attempt each.
 fn connect(shared: &Shared, thread: usize) -> io::Result<(Connections<'_>, Net)> {
-    let (connections, threads) = (shared.plan.connections, shared.plan.cpus.len());
+    let connections = shared.plan.connections;
+    let threads = shared.plan.cpus.len();
     let count = connections * (thread + 1) / threads - connections * thread / threads;
     let long_values = shared.workload.values.sizes().max() >= 64 << 10;
     let (buffers, buffer_bytes) = if long_values { (64, 256 << 10) } else { (128, 16 << 10) };
@@ -70,11 +71,16 @@ fn load(
     let start_ns = shared.start_ns.load(Ordering::Acquire);
     let begin_ns = start_ns + plan.warmup.as_nanos() as u64;
     let end_ns = plan.window.map_or(u64::MAX, |window| begin_ns + window.as_nanos() as u64);
-    (connections.start_ns, connections.window_ns) = (start_ns, begin_ns..end_ns);
+    connections.start_ns = start_ns;
+    connections.window_ns = begin_ns..end_ns;
     let server_pids = if thread == 0 { &plan.server_pids[..] } else { &[] };
     let meter = || Reading::take(shared, server_pids);
-    let (mut began, mut ended, mut given_up_ns) = (None, None, u64::MAX);
-    let (mut second, mut idle_ns, mut check_ns) = (1, 0, start_ns + CHECK_NS);
+    let mut began = None;
+    let mut ended = None;
+    let mut given_up_ns = u64::MAX;
+    let mut second = 1;
+    let mut idle_ns = 0;
+    let mut check_ns = start_ns + CHECK_NS;
     loop {
         let now_ns = shared.now_ns();
         let second_ns = begin_ns + second * 1_000_000_000;
@@ -123,7 +129,8 @@ fn load(
     connections.faults.count(Fault::TimedOut, late, || {
         format!("no answer from {} within {:?} after the end", plan.address, plan.timeout)
     });
-    let (began, ended) = (began.map_or_else(meter, Ok)?, ended.map_or_else(meter, Ok)?);
+    let began = began.map_or_else(meter, Ok)?;
+    let ended = ended.map_or_else(meter, Ok)?;
     Ok(result(connections, &began, &ended, plan.spin.then_some(idle_ns)))
 }
 

@@ -473,7 +473,8 @@ impl ClusterDriver {
                 let text = format_args!("no link with {} yet: {error}", dial.address);
                 self.warn_once(dial.address.ip(), &error, text);
                 if error.is_refusal() {
-                    let (node, address) = (dial.link.peer.node, dial.address);
+                    let node = dial.link.peer.node;
+                    let address = dial.address;
                     self.event(ManagerEvent::ConnectionRefused { node, address });
                 }
             }
@@ -483,7 +484,8 @@ impl ClusterDriver {
 
     /// Passes an established connection to its core or node link.
     fn met(self: &Rc<Self>, socket: OwnedFd, session: Box<LinkSession>, serial: u64) {
-        let (peer, core) = (session.peer, session.core);
+        let peer = session.peer;
+        let core = session.core;
         log::debug!(kind = "link"; "linked with node {}: core {core} with core {}", session.id, peer.core);
         if core != NODE_CORE {
             let link = NewLink { socket, session, serial };
@@ -499,7 +501,8 @@ impl ClusterDriver {
         self.state.borrow_mut().handshake_facts.insert(peer.node, handshake_facts);
         self.state.borrow_mut().have_nodes_changed = true;
         // Tasks of the link hold the driver only weakly, else neither would ever be freed.
-        let (deliver_to, lose_from) = (Rc::downgrade(self), Rc::downgrade(self));
+        let deliver_to = Rc::downgrade(self);
+        let lose_from = Rc::downgrade(self);
         let link = NodeLink::start(
             socket,
             *session,

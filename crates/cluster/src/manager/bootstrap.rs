@@ -202,7 +202,8 @@ impl ClusterManager {
         effects: &mut Vec<ManagerEffect>,
     ) {
         assert!(self.consensus.roster().is_none() && !self.leaving, "a member founds no cluster");
-        let (member, random) = (self.own_entry(), self.seed.random());
+        let member = self.own_entry();
+        let random = self.seed.random();
         log(effects, false, member.key.0, format!("bootstrapping a cluster as {}", member.id));
         let mut link_version = self.common_link_version();
         let roster = match self.heritage(now) {
@@ -302,7 +303,8 @@ impl ClusterManager {
         };
         let missing = listed.iter().filter(|at| !here(at)).map(SocketAddr::to_string);
         let missing: Vec<String> = missing.chain(self.unresolved_names()).collect();
-        let (met, needed) = (self.living().count() + 1, self.founders_needed());
+        let met = self.living().count() + 1;
+        let needed = self.founders_needed();
         if met < needed {
             return Some(Obstacle::TooFew { needed, met, missing });
         }

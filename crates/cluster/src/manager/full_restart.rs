@@ -56,7 +56,8 @@ impl Heritage {
         memberships.dedup();
         memberships.retain(|ids| ids.iter().all(|id| newest.members.binary_search(id).is_ok()));
         let horizons = brought.iter().map(|(_, data)| data.lost_tombstones_until());
-        let (horizon, mut flushed) = (horizons.max()?, Flushed::NOTHING);
+        let horizon = horizons.max()?;
+        let mut flushed = Flushed::NOTHING;
         for (_, data) in &brought {
             flushed.add(&data.flushed);
         }

@@ -225,7 +225,8 @@ impl ClusterManager {
 
     /// Makes the cores drop all their records.
     pub(super) fn drop_data(&mut self, effects: &mut Vec<ManagerEffect>) {
-        (self.returning.own, self.freshness.recovery_metadata) = (OldData::None, None);
+        self.returning.own = OldData::None;
+        self.freshness.recovery_metadata = None;
         effects.push(ManagerEffect::Notice(ManagerNotice::Redundant));
         effects.push(ManagerEffect::Notice(ManagerNotice::Flushed(self.flushed)));
     }

@@ -123,7 +123,8 @@ impl Membership {
             // Perhaps this node was restarted after giving out its cookie.
             let mut own = Vec::new();
             own.put_address(self.identity().gossip);
-            let (to, shown) = (source.gossip, head.cookie);
+            let to = source.gossip;
+            let shown = head.cookie;
             self.datagrams.reply(Kind::Cookie, to, shown, &own, asked_with, now, effects);
             return Ok(());
         }
@@ -172,7 +173,8 @@ impl Membership {
         now: Instant,
         effects: &mut Vec<MembershipEffect>,
     ) -> Result<(), CodecError> {
-        let (nonce, guest) = (reader.u64()?, sender_identity(head, reader)?);
+        let nonce = reader.u64()?;
+        let guest = sender_identity(head, reader)?;
         let known = self.known.get(&guest.key);
         let later = known.filter(|known| known.identity.boot > guest.boot);
         let later = later.map(|known| known.identity.clone());
@@ -222,7 +224,8 @@ impl Membership {
         now: Instant,
         effects: &mut Vec<MembershipEffect>,
     ) -> Result<(), CodecError> {
-        let (nonce, host) = (reader.u64()?, sender_identity(head, reader)?);
+        let nonce = reader.u64()?;
+        let host = sender_identity(head, reader)?;
         let Some(probe) = self.datagrams.contacts.replied(nonce, now) else { return Ok(()) };
         if !self.admits(&host) {
             effects.push(MembershipEffect::Refused { from, reason: GossipRefusal::NotListed });

@@ -117,7 +117,7 @@ impl ReplicaWaits {
     ) {
         match message {
             CensusMessage::Ask(requester, key, ack_count) => {
-                cx.engine.begin_ack_count((requester, key.get(), ack_count), cx.now, links);
+                cx.engine.begin_ack_count(requester, key.get(), ack_count, cx.now, links);
             }
             CensusMessage::Counted(requester, ack_count) => {
                 self.record_ack_count(cx, requester, ack_count)

@@ -51,10 +51,18 @@ impl ScriptSharing {
         if let Some(coordinator) = cx.engine.coordinator().filter(|_| changes.is_some()) {
             nodes.extend(coordinator.reachable_outsiders(cx.now).iter().map(|(node, _)| *node));
         }
-        let (now, mut has_sent) = (cx.now, false);
+        let now = cx.now;
+        let mut has_sent = false;
         let mut send = |number: usize, node, message: &[u8]| {
-            let query = (Peer { node, core: 0 }, &[&[SCRIPTS], message].concat()[..]);
-            cx.engine.query_peer((OF_SCRIPTS, number as u32), query, now, links);
+            let body = [&[SCRIPTS], message].concat();
+            cx.engine.query_peer(
+                OF_SCRIPTS,
+                number as u32,
+                Peer { node, core: 0 },
+                &body,
+                now,
+                links,
+            );
             has_sent = true;
         };
         match changes {

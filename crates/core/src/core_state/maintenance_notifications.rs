@@ -55,14 +55,17 @@ impl MaintenanceNotifications {
         let migrated = node.slot_map().and_then(|map| map.migrated.clone());
         let epoch = |migrated: &Option<(u64, _)>| migrated.as_ref().map(|(epoch, _)| *epoch);
         if epoch(&migrated) > epoch(&self.migrated) {
-            (self.migrated, self.is_for_cluster_mode, self.next) = (migrated, true, Some(0));
+            self.migrated = migrated;
+            self.is_for_cluster_mode = true;
+            self.next = Some(0);
         }
         let members = node.members();
         if members.as_ref().map(Arc::as_ptr) != self.members.as_ref().map(Arc::as_ptr) {
             self.members = members;
             let topology = topology::epoch_and_digest(node);
             if std::mem::replace(&mut self.topology, topology) != topology {
-                (self.is_for_compact, self.next) = (true, Some(0));
+                self.is_for_compact = true;
+                self.next = Some(0);
             }
         }
         if node.is_leaving()
@@ -70,9 +73,11 @@ impl MaintenanceNotifications {
             // Recomputed each time: members may fail before the last client has connected.
             && self.successors.replace(successors(&view, &cluster.node_id)).is_none()
         {
-            (self.is_for_others, self.next) = (true, Some(0));
+            self.is_for_others = true;
+            self.next = Some(0);
         }
-        let (mut late, mut bytes) = (std::mem::take(&mut self.late), 0);
+        let mut late = std::mem::take(&mut self.late);
+        let mut bytes = 0;
         late.retain(|&index| {
             bytes >= BYTES_PER_TURN
                 || self.announce_to(cx, index).map(|sent| bytes += sent).is_none()
@@ -109,7 +114,8 @@ impl MaintenanceNotifications {
     #[cold]
     fn announce_from(&mut self, cx: &mut CoreContext<'_>, from: u32) -> bool {
         let end = cx.clients.table().slots().min(from + SLOTS_PER_TURN);
-        let (mut index, mut bytes) = (from, 0);
+        let mut index = from;
+        let mut bytes = 0;
         while index < end && bytes < BYTES_PER_TURN {
             if self.is_concerned(cx.clients, index) {
                 match self.announce_to(cx, index) {
@@ -122,8 +128,9 @@ impl MaintenanceNotifications {
 
         self.next = (index < cx.clients.table().slots()).then_some(index);
         if self.next.is_none() {
-            (self.is_for_compact, self.is_for_cluster_mode, self.is_for_others) =
-                Default::default();
+            self.is_for_compact = false;
+            self.is_for_cluster_mode = false;
+            self.is_for_others = false;
         }
         self.next.is_some()
     }
@@ -163,7 +170,8 @@ impl MaintenanceNotifications {
             }
             _ => return None,
         };
-        let (wanted, config) = (decoder.moving_endpoint()?, &node.config);
+        let wanted = decoder.moving_endpoint()?;
+        let config = &node.config;
         if connection.shows_redis_cluster() {
             let migrated = self.migrated.as_ref();
             return migrated.filter(|_| decoder.bears_migrations()).map(|(_, push)| push.clone());

@@ -128,7 +128,8 @@ impl Clock {
     fn sample(&self) -> (Timescale, Duration) {
         let SharedTimescale { sequence, words, .. } = &*self.shared;
         let before = sequence.load(SeqCst);
-        let (words, uptime) = (words.each_ref().map(|word| word.load(SeqCst)), self.uptime());
+        let words = words.each_ref().map(|word| word.load(SeqCst));
+        let uptime = self.uptime();
         if before.is_multiple_of(2) && sequence.load(SeqCst) == before {
             return (Timescale::from_words(words), uptime);
         }

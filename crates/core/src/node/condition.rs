@@ -73,7 +73,8 @@ impl ConditionWatch {
         self.is_copying_groups = manager.view().is_some()
             && (status.is_copying || self.is_copying_groups && !manager.is_settled());
         if !self.is_copying_groups {
-            (self.meter, self.had_surplus) = (CopyMeter::starting_at(reading), None);
+            self.meter = CopyMeter::starting_at(reading);
+            self.had_surplus = None;
         }
         let all_bytes = self.is_copying_groups.then(|| bytes_of_all_keys(manager)).flatten();
         let bytes_left = all_bytes.map(|all_bytes| {
@@ -94,13 +95,16 @@ impl ConditionWatch {
 /// Estimates the size of one copy of all keys, from the usage of the other members and the parts of
 /// the ring that they hold. `None` until any has reported its usage.
 fn bytes_of_all_keys(manager: &ClusterManager) -> Option<f64> {
-    let (groups, me) = (manager.roster()?.groups(), manager.identity().key);
-    let (mut bytes, mut points) = (0.0, 0);
+    let groups = manager.roster()?.groups();
+    let me = manager.identity().key;
+    let mut bytes = 0.0;
+    let mut points = 0;
     for (member, usage) in manager.usage() {
         let held = groups.iter().filter(|it| it.term.members.nodes().contains(&member.into()));
         let held_points: u64 = held.map(|group| group.arcs.len()).sum();
         if member != me && held_points > 0 && manager.condition(member).copy.is_none() {
-            (bytes, points) = (bytes + usage.bytes as f64, points + held_points);
+            bytes += usage.bytes as f64;
+            points += held_points;
         }
     }
     (points > 0).then(|| bytes * RING_LENGTH as f64 / points as f64)
@@ -113,7 +117,8 @@ fn own_share(node: &SharedNode, manager: &ClusterManager) -> f64 {
     }
     let me = manager.identity();
     let share = manager.view().and_then(|view| {
-        let (ring, place) = (view.ring(), view.index_of(me.key, me.boot)?);
+        let ring = view.ring();
+        let place = view.index_of(me.key, me.boot)?;
         let replicas = ring.replicas(Point(0)).len();
         Some(distribution::shares(ring)[usize::from(place.0)].copies * replicas as f64)
     });

@@ -130,7 +130,8 @@ fn describe_outage(
     let dead = Vec::from_iter(awaited.iter().copied().filter(is_dead));
     let roster = manager.roster().map_or(&[][..], |roster| roster.members());
     let lost = Vec::from_iter(roster.iter().map(|it| it.key).filter(is_dead));
-    let (alive, quorum) = (roster.len() - lost.len(), replication.larger_quorum().into());
+    let alive = roster.len() - lost.len();
+    let quorum = replication.larger_quorum().into();
     let is_whole = lost.is_empty() && alive >= replication.replicas().into();
     match leader.filter(|it| !is_dead(it)).map(name) {
         None => {
@@ -230,14 +231,16 @@ fn slot_map(
     let settings = node.settings();
     let config = settings.cluster.as_ref().filter(|_| settings.redis_cluster)?;
     let (alive, needed) = alive_and_needed(view, config.replication);
-    let (ring, former) = (manager.view()?, node.slot_map());
+    let ring = manager.view()?;
+    let former = node.slot_map();
     let view = if config.is_router() { &with_router(view, me) } else { view };
     if node.config.mode().leads_all_keys() {
         let leader = ring.roster().term()?.term.leader.into();
         return Some(SlotMap::of_leader(view, leader, &config.node_id, alive >= needed, former));
     }
     let replica_port = |member: &RingNodeView| role_ports(view, member).replica;
-    let (ring, has_quorum) = (ring.ring(), alive >= needed);
+    let ring = ring.ring();
+    let has_quorum = alive >= needed;
     Some(SlotMap::with_replicas(view, ring, &config.node_id, has_quorum, former, replica_port))
 }
 

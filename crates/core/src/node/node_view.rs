@@ -28,7 +28,9 @@ pub(crate) struct NodeView {
 impl NodeView {
     /// Reads the node's clock, and applies its settings to `engine`.
     pub(crate) fn new(node: Arc<SharedNode>, engine: &mut Engine) -> Self {
-        let (settings, limits, now) = (node.settings(), node.config.limits(), node.clock.now());
+        let settings = node.settings();
+        let limits = node.config.limits();
+        let now = node.clock.now();
         let mut view = Self {
             node,
             settings,

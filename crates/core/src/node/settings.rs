@@ -98,7 +98,8 @@ impl SharedNode {
     ) -> Vec<SettingChange> {
         let mut changes = live::differences(&settings, &new);
         if new.told_zone != settings.told_zone {
-            let (old, new) = (settings.told_zone.clone(), new.told_zone.clone());
+            let old = settings.told_zone.clone();
+            let new = new.told_zone.clone();
             changes.push(SettingChange { name: "availability-zone", old, new });
         }
         if changes.is_empty() {

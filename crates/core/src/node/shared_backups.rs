@@ -249,11 +249,13 @@ impl SharedBackups {
         let step = *Step::ALL.get(usize::from(query.u8()?)).ok_or(CodecError::Unknown)?;
         let id = query.u64()?;
         let [begun, until] = [query.u64()?, query.u64()?].map(Instant::from_millis);
-        let (period, stamp) = (Period { begun, until }, query.u64()?);
+        let period = Period { begun, until };
+        let stamp = query.u64()?;
         let mut state = self.state();
         if state.is_enabled && state.share.is_none() && step == Step::Prepare {
             let nodes = std::iter::from_fn(|| query.u16().ok().map(NodeIndex)).collect();
-            let (listers, replies) = (Arc::new(Listers { stamp, nodes }), VecDeque::new());
+            let listers = Arc::new(Listers { stamp, nodes });
+            let replies = VecDeque::new();
             state.share = Some(Share {
                 id,
                 listers,
@@ -268,7 +270,9 @@ impl SharedBackups {
             let why = if step == Step::Prepare { BUSY } else { "a node has given up its share" };
             return Ok(ShareReply::Failed(why.into()).encode());
         };
-        (share.wanted, share.asked_at, share.period) = (share.wanted.max(step), now, period);
+        share.wanted = share.wanted.max(step);
+        share.asked_at = now;
+        share.period = period;
         let is_done = step == Step::Cancel || share.done >= Some(step);
         let state_of_step = if is_done { ShareReply::Done } else { ShareReply::Pending };
         let has_failed = matches!(share.replies.front(), Some(ShareReply::Failed(_)));

@@ -91,7 +91,8 @@ impl SharedJournal {
 
     /// Returns the journal's current status.
     pub fn status(&self) -> JournalStatus {
-        let (queued_bytes, delays) = (self.queued_bytes(), self.delays.load(Relaxed));
+        let queued_bytes = self.queued_bytes();
+        let delays = self.delays.load(Relaxed);
         JournalStatus { queued_bytes, delays, ..self.counted().clone() }
     }
 

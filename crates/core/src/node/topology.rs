@@ -25,7 +25,8 @@ const PLACEHOLDER_LINK_VERSION: u16 = 18;
 
 /// Returns the epoch, and a digest that changes whenever the reply to HELLO does.
 pub(crate) fn epoch_and_digest(node: &SharedNode) -> (u64, u64) {
-    let (mut epoch, mut hasher) = (0, DefaultHasher::new());
+    let mut epoch = 0;
+    let mut hasher = DefaultHasher::new();
     report(node, 0, 0, |topology| {
         epoch = topology.epoch;
         hasher.write(&topology.to_bytes());
@@ -147,6 +148,7 @@ fn topology_node(ring_node: &RingNodeView) -> TopologyNode<'_> {
     else {
         return unmet;
     };
-    let (core_count, hash_seed) = (facts.core_count, facts.hash_seed);
+    let core_count = facts.core_count;
+    let hash_seed = facts.hash_seed;
     TopologyNode { core_count, hash_seed, ip, port, shard_ports, ..unmet }
 }

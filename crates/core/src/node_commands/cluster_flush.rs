@@ -79,7 +79,7 @@ impl NodeCommands {
                 .for_each(|core| mesh.send(core, CoreMessage::Query(number, query.clone())));
             core_count as usize
         };
-        (flush.stage, command.waiting) = match flush.stage {
+        let (stage, waiting) = match flush.stage {
             FlushStage::RemoteFlush | FlushStage::Cancelled => return false,
             stage if flush.has_failed || command.collected.is_found => {
                 if matches!(stage, FlushStage::RemoteVersions) {
@@ -114,6 +114,8 @@ impl NodeCommands {
                 (FlushStage::RemoteFlush, 1)
             }
         };
+        flush.stage = stage;
+        command.waiting = waiting;
         true
     }
 

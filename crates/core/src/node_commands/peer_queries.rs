@@ -48,7 +48,7 @@ impl NodeCommands {
                 PeerQuery::Core(query) => write_query(&query),
                 PeerQuery::Share(step) => [&[BACKUP], &step[..]].concat(),
             };
-            cx.engine.query_peer((OF_WALK, number), (to, &body), cx.now, links);
+            cx.engine.query_peer(OF_WALK, number, to, &body, cx.now, links);
         }
         has_queries
     }

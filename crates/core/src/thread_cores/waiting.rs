@@ -90,7 +90,8 @@ impl ThreadCores {
     /// Handles the back end's timer: gives the cores that are due their heartbeat.
     pub(super) fn heartbeat(&mut self) {
         self.timers.is_armed = false;
-        let (until, mut left) = (self.uptime + HEARTBEAT_SLACK, HEARTBEATS_MAX);
+        let until = self.uptime + HEARTBEAT_SLACK;
+        let mut left = HEARTBEATS_MAX;
         self.event_loop.borrow_mut().turns.timer().find_timer();
         self.event_loop.borrow_mut().turns.timer().forget_timer();
         for number in self.cores() {

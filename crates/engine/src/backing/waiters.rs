@@ -110,7 +110,8 @@ pub(crate) struct Waiters {
 impl Waiters {
     /// The requester under which the coordinator responds to waiter `id`.
     pub(super) fn requester(id: u64) -> ClientRef {
-        let (connection, generation) = (id as u32, (id >> 32) as u32);
+        let connection = id as u32;
+        let generation = (id >> 32) as u32;
         ClientRef { core: ClientRef::FOR_BACKING, connection, generation, sequence: 0 }
     }
 
@@ -138,7 +139,8 @@ impl Waiters {
                 codec::append_response(&BackingError::Overloaded.response(), &mut self.reply_bytes);
             return self.replies.push((requester, bytes));
         }
-        let (mut message, hash) = (codec::encoded_request(request), request.hash);
+        let mut message = codec::encoded_request(request);
+        let hash = request.hash;
         let is_deletion =
             matches!(request.operation, Operation::Delete(it) if it.compare.is_none());
         let deletion = (is_deletion && has_writes && !self.is_sidecar_silent)
@@ -233,8 +235,8 @@ impl Waiters {
         };
         self.bytes += held(&stage);
         let waiter = self.waiter(id).0;
-        let (stage, former) =
-            (mem::replace(&mut waiter.stage, stage), mem::replace(&mut waiter.due, due));
+        let stage = mem::replace(&mut waiter.stage, stage);
+        let former = mem::replace(&mut waiter.due, due);
         self.bytes -= held(&stage);
         former.into_iter().for_each(|at| _ = self.timers.remove(&(at, id)));
         self.timers.extend(due.map(|at| (at, id)));
@@ -301,8 +303,8 @@ impl Waiters {
         if matches!(waiter.stage, WaiterStage::Loading(0))
             && !mem::replace(&mut key.is_leasing, true)
         {
-            let (message, outdated) =
-                (mem::take(&mut waiter.message), waiter.outdated.to_le_bytes());
+            let message = mem::take(&mut waiter.message);
+            let outdated = waiter.outdated.to_le_bytes();
             let request = lease_of(&codec::decode_request(&message).expect(OWN), &outdated);
             self.add(None, Consistency::Configured, &request, false, now);
             self.give_back(id, message);
@@ -363,7 +365,8 @@ impl Waiters {
     /// Ends or repeats a request if the reports on its key allow. Returns whether it still waits.
     fn review(&mut self, id: u64) -> bool {
         let (waiter, key) = self.waiter(id);
-        let (rejected, reason) = (key.rejected.0, key.rejected.1.clone());
+        let rejected = key.rejected.0;
+        let reason = key.rejected.1.clone();
         match waiter.stage {
             WaiterStage::Loading(lease)
                 if rejected != 0 && [lease, waiter.lease].contains(&rejected) =>
@@ -418,7 +421,8 @@ impl Waiters {
         if self.waiter(id).0.deletion.is_some() {
             return self.resume_deletion(id);
         }
-        let (response, mut bytes) = (BackingResponse { error, version: 0, detail }, Vec::new());
+        let response = BackingResponse { error, version: 0, detail };
+        let mut bytes = Vec::new();
         codec::append_response(&Response::Backing(response), &mut bytes);
         self.end(id, &bytes);
     }

@@ -388,7 +388,7 @@ impl Records for ShardRecords<'_> {
     }
 
     fn checkpoint(&mut self, key: Key<'_>, now: Instant) {
-        self.shard.checkpoint((key.bytes, self.hash(key)), now);
+        self.shard.checkpoint(key.bytes, self.hash(key), now);
     }
 
     fn end_checkpoints(&mut self, restores: bool, now: Instant) {

@@ -59,7 +59,8 @@ pub(crate) fn before_batch(
 #[inline]
 pub(crate) fn report_batch(
     commands: &CommandStats,
-    (command, calls_before): (CommandId, u64),
+    command: CommandId,
+    calls_before: u64,
     batch: &Batch<'_>,
     pipeline: &Pipeline,
     outbox: &mut impl Outbox,

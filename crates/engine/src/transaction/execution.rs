@@ -27,7 +27,7 @@ pub use scripting::{NodeFacts, ScriptHost};
 use super::{Phase, Transaction, Verdict};
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::Claim;
-use ringlane_protocol::resp::{RespCommand, RespDecoder, RespForm, TransactionCommand, Watched};
+use ringlane_protocol::resp::{RespDecoder, RespForm, TransactionCommand, Watched};
 use ringlane_protocol::{Context, Decoder, Output, ReplyContext, ReplyForm};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Access;
@@ -113,7 +113,8 @@ impl Execution {
     /// Makes a connection wait for a transaction.
     fn begin(
         session: &mut Session,
-        (purpose, form): (Purpose, RespForm),
+        purpose: Purpose,
+        form: RespForm,
         commands: Vec<u8>,
         now: Instant,
         stage: ExecStage,
@@ -282,14 +283,15 @@ impl Engine {
             TransactionCommand::Script(command, arguments) => {
                 self.begin_script(session, (form, command, arguments), context, out, outbox);
             }
-            _ => self.begin_planning(session, (command, form), context, out, outbox),
+            _ => self.begin_planning(session, command, form, context, out, outbox),
         }
     }
 
     fn begin_planning(
         &mut self,
         session: &mut Session,
-        (command, form): (TransactionCommand<'_>, RespForm),
+        command: TransactionCommand<'_>,
+        form: RespForm,
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
@@ -321,11 +323,13 @@ impl Engine {
         }
         let decoder = resp(&mut session.decoder);
         let mut transaction = Transaction::new(outbox.requester(0));
-        let (mut count, mut watched) = (0, Vec::new());
+        let mut count = 0;
+        let mut watched = Vec::new();
         let (purpose, commands) = match command {
             TransactionCommand::Execute => {
                 let collected = *collected.expect("it has been taken");
-                (count, watched) = (collected.count, collected.watched);
+                count = collected.count;
+                watched = collected.watched;
                 (Purpose::Execute, collected.commands)
             }
             TransactionCommand::MultiKey(command, arguments, count) => {
@@ -336,13 +340,7 @@ impl Engine {
             TransactionCommand::StoreAll(pairs) => (Purpose::StoreAll, pairs.0.to_vec()),
             TransactionCommand::DeleteAll(keys) => (Purpose::DeleteAll, keys.0.to_vec()),
             TransactionCommand::Program(call) => {
-                self.planner().plan_call(&mut transaction, call, (database, context.now));
-                transaction.leave_program_alone();
-                if let Err(error) = self.planner().check_link_version(call) {
-                    transaction.fail(format!("-{error}\r\n").as_bytes());
-                }
-                transaction.consistency =
-                    ReplyForm::Resp(form).consistency(transaction.consistency);
+                self.plan_program(&mut transaction, call, form, database, context.now);
                 (Purpose::Program, call.arguments.0.to_vec())
             }
             TransactionCommand::Script(..) => unreachable!("it may begin at once"),
@@ -362,11 +360,29 @@ impl Engine {
         transaction.is_watch = purpose == Purpose::Watch;
         transaction.may_split_by_key =
             matches!(purpose, Purpose::StoreAll | Purpose::DeleteAll | Purpose::MultiKey);
-        (transaction.capacity_max, transaction.times.planned) =
-            (reply_bytes_max(context), context.now);
+        transaction.capacity_max = reply_bytes_max(context);
+        transaction.times.planned = context.now;
         let stage = ExecStage::Planning(Box::new(transaction));
-        let execution = Execution::begin(session, (purpose, form), commands, context.now, stage);
-        (execution.count, execution.watched) = (count, watched);
+        let execution = Execution::begin(session, purpose, form, commands, context.now, stage);
+        execution.count = count;
+        execution.watched = watched;
+    }
+
+    /// Plans the `transaction` of a single multi-key command.
+    fn plan_program(
+        &mut self,
+        transaction: &mut Transaction,
+        call: ProgramCall<'_>,
+        form: RespForm,
+        database: Database,
+        now: Instant,
+    ) {
+        self.planner().plan_call(transaction, call, (database, now));
+        transaction.leave_program_alone();
+        if let Err(error) = self.planner().check_link_version(call) {
+            transaction.fail(format!("-{error}\r\n").as_bytes());
+        }
+        transaction.consistency = ReplyForm::Resp(form).consistency(transaction.consistency);
     }
 
     /// Advances a connection's transaction. Returns the reason if it stopped before the end.
@@ -588,9 +604,10 @@ fn needs_of(call: &ScriptCall<Arguments<'_>>) -> ProgramNeeds {
 /// Makes a connection wait for its script's transaction.
 fn await_script(
     session: &mut Session,
-    (form, _, arguments): (RespForm, RespCommand, Arguments<'_>),
+    form: RespForm,
+    arguments: Arguments<'_>,
     now: Instant,
     stage: ExecStage,
 ) {
-    Execution::begin(session, (Purpose::Script, form), arguments.0.to_vec(), now, stage);
+    Execution::begin(session, Purpose::Script, form, arguments.0.to_vec(), now, stage);
 }

@@ -220,10 +220,12 @@ impl CoreView for CoreKeys<'_, '_> {
     fn scan_keys(
         &mut self,
         database: Database,
-        (position, count): (u64, usize),
+        position: u64,
+        count: usize,
         visit: &mut dyn FnMut(&[u8], ValueType),
     ) -> Option<u64> {
-        let (shard, database) = (&self.participant.storage.shard, self.stored(database));
+        let shard = &self.participant.storage.shard;
+        let database = self.stored(database);
         shard.scan_records(position, count, self.context.now, |key, record| {
             if record.item.is_some_and(|it| !it.is_placeholder()) && key.database == database {
                 visit(key.bytes, record.value_type);

@@ -279,7 +279,10 @@ impl Tunnel {
                 self.input_in_flight = rest.ok_or(CodecError::Unknown)?;
             }
             ToOrigin::Closed => self.is_lost = true,
-            ToOrigin::Killed => (self.is_lost, self.is_killed) = (true, true),
+            ToOrigin::Killed => {
+                self.is_lost = true;
+                self.is_killed = true;
+            }
         }
         Ok(())
     }

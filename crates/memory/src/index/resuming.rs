@@ -14,7 +14,8 @@ impl Index {
     /// Returns an index over these pages, with its counts not yet known. Returns `None` if the
     /// pages cannot hold the buckets.
     pub fn found(
-        (segments, overflow_pages): (Vec<usize>, Vec<usize>),
+        segments: Vec<usize>,
+        overflow_pages: Vec<usize>,
         page_bytes: usize,
         bucket_count: u32,
     ) -> Option<Self> {

@@ -183,7 +183,8 @@ fn members(snapshot: &Snapshot<'_>, view: &ClusterView, emit: Emit<'_>) {
     let shares = view.shares.iter().copied().chain(std::iter::repeat(0.0));
     for (member, share) in view.members.iter().zip(shares) {
         let id = &member.id;
-        let (health, settled) = (health(member.health), member.settled);
+        let health = health(member.health);
+        let settled = member.settled;
         emit(format_args!("member:{id}:state"), format_args!("{health}"));
         emit(format_args!("member:{id}:address"), format_args!("{}", member.link));
         emit(format_args!("member:{id}:boot"), format_args!("{}", member.boot.0));

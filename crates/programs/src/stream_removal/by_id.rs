@@ -48,7 +48,8 @@ impl Deletion {
             Stop::refused("ERR The `numids` parameter must match the number of arguments");
         let stream = Stream::new(word(&mut arguments)?, KeyEvent::XDel);
         let group = (kind == ProgramKind::XAckDel).then(|| word(&mut arguments)).transpose()?;
-        let (mut references, mut ids) = (None, None);
+        let mut references = None;
+        let mut ids = None;
         while let Some(option) = arguments.next() {
             if is(option, "IDS") {
                 let count = at_least(&mut arguments, 1, NO_COUNT)?;
@@ -60,7 +61,8 @@ impl Deletion {
         }
         let ids: Option<Vec<_>> = ids.ok_or(SYNTAX)?.map(|id| StreamId::parse(id, 0)).collect();
         let ids = ids.ok_or(Stop::refused(INVALID_STREAM_ID))?;
-        let (references, mut reply) = (references.unwrap_or_default(), Vec::new());
+        let references = references.unwrap_or_default();
+        let mut reply = Vec::new();
         DataWriter(&mut reply).list(ids.len());
         let stage = if references == References::Keep {
             RemovalStage::Acknowledge

@@ -59,7 +59,8 @@ impl Trimming {
         let stream = Stream::new(word(&mut arguments)?, KeyEvent::XTrim);
         let option = References::split(arguments).filter(|(it, _)| *it != References::Keep);
         let (references, parts) = option.ok_or(SYNTAX)?;
-        let (plain, adds) = (parts.concat(), kind == ProgramKind::XAdd);
+        let plain = parts.concat();
+        let adds = kind == ProgramKind::XAdd;
         let mut rest = Arguments(&plain);
         let trim = Trim::read(&mut rest).map_err(Stop::refused)?;
         if !adds && (trim.kept.is_none() || trim.only_if_there || !rest.0.is_empty()) {
@@ -90,7 +91,8 @@ impl Trimming {
             }
             Arguments(&self.entry).for_each(|word| _ = words.push(word));
         })?);
-        (requester.has_changed, requester.completes_change) = (true, true);
+        requester.has_changed = true;
+        requester.completes_change = true;
         Ok(TrimStage::Measure)
     }
 
@@ -110,7 +112,8 @@ impl Trimming {
     fn read_ids(
         &self,
         requester: &mut Requester,
-        (function, count): (KeyCommand, usize),
+        function: KeyCommand,
+        count: usize,
         write: impl FnOnce(&mut Words<'_>),
     ) -> Step<Option<Vec<StreamId>>> {
         let limit = match count {
@@ -122,7 +125,7 @@ impl Trimming {
             words.number(count);
         };
         let key = &self.stream.key;
-        match requester.call_within(key, (function, limit), EventOverride::AsUsual, write) {
+        match requester.call_within(key, function, limit, EventOverride::AsUsual, write) {
             // A reply above the maximum size is an error. Any other error recurs with one element.
             Ok(Reply::TooLarge) | Err(Stop::Failed(_)) if count > 1 => Ok(None),
             reply => {
@@ -143,7 +146,7 @@ impl Trimming {
         }
         // The batches grow with the entries that have to stay.
         let count = self.width.min(left + self.spared);
-        let ids = self.read_ids(requester, (KeyCommand::XRange, count), |words| {
+        let ids = self.read_ids(requester, KeyCommand::XRange, count, |words| {
             push_ids(words, &[first, last]);
             words.push("COUNT");
         })?;
@@ -152,7 +155,8 @@ impl Trimming {
             return Ok(TrimStage::Read);
         };
         let next = ids.last().filter(|_| ids.len() == count).and_then(|id| id.next());
-        (self.unread, self.batch) = (next.map(|next| (next, last)), ids);
+        self.unread = next.map(|next| (next, last));
+        self.batch = ids;
         Ok(TrimStage::VisitGroup(0, StreamId(0)))
     }
 
@@ -172,8 +176,9 @@ impl Trimming {
             self.stream.acknowledge(requester, group, &self.batch)?;
             return Ok(next_group);
         }
-        let (millis, count) = (requester.context.now.as_millis() as usize, self.width);
-        let pending = self.read_ids(requester, (KeyCommand::XPending, count), |words| {
+        let millis = requester.context.now.as_millis() as usize;
+        let count = self.width;
+        let pending = self.read_ids(requester, KeyCommand::XPending, count, |words| {
             push_ids(words.number(millis).push(group), &[from.max(self.batch[0]), last]);
         })?;
         let Some(pending) = pending else {

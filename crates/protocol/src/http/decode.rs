@@ -179,8 +179,10 @@ impl HttpDecoder {
         let Some(credentials) = offered.and_then(|field| credentials(field, context)) else {
             return Some(self.without_login(head, input, context));
         };
-        (guard.offered, self.stage) = (hash, DecodeStage::LoggingIn);
-        let (command, consistency) = (MemcachedCommand::Noop, Consistency::Configured);
+        guard.offered = hash;
+        self.stage = DecodeStage::LoggingIn;
+        let command = MemcachedCommand::Noop;
+        let consistency = Consistency::Configured;
         let form = HttpForm::new(command, consistency, head.framing, context.limits);
         Some(Step::Admin {
             consumed: 0,
@@ -213,7 +215,8 @@ impl HttpDecoder {
         context: &Context<'b>,
     ) -> Step<'b> {
         self.end_request(head.framing);
-        let (command, consistency) = (MemcachedCommand::Stats, Consistency::Configured);
+        let command = MemcachedCommand::Stats;
+        let consistency = Consistency::Configured;
         let form = HttpForm::new(command, consistency, head.framing, context.limits);
         Step::Admin {
             consumed: head.bytes,
@@ -238,7 +241,7 @@ impl HttpDecoder {
             if head.has_json || head.is_chunked {
                 return self.store_whole((request, reply_context), head, body, context);
             } else if !context.limits.item_fits(request.key.len(), 0, head.body_bytes) {
-                return self.refuse_value((request, reply_context), head, head.body_bytes);
+                return self.refuse_value(request, reply_context, head, head.body_bytes);
             } else if let Some(step) = self.invite_body(head) {
                 return step;
             } else if let Some(value) = body.get(..head.body_bytes as usize) {
@@ -281,7 +284,8 @@ impl HttpDecoder {
     #[cold]
     fn refuse_value<'b>(
         &mut self,
-        (mut request, mut reply_context): (Request<'b>, ReplyContext<'b>),
+        mut request: Request<'b>,
+        mut reply_context: ReplyContext<'b>,
         head: &Head<'_>,
         value_bytes: u64,
     ) -> Step<'b> {
@@ -289,7 +293,8 @@ impl HttpDecoder {
         if let (Operation::Store(store), ReplyForm::Http(form)) =
             (&mut request.operation, &mut reply_context.form)
         {
-            (store.value, form.framing) = (Body::Refused(value_bytes), framing);
+            store.value = Body::Refused(value_bytes);
+            form.framing = framing;
         }
         Step::Request { consumed: head.bytes, request, reply_context, skip }
     }
@@ -320,7 +325,8 @@ impl HttpDecoder {
         context: &Context<'b>,
         write: impl FnOnce(Framing, &mut Vec<u8>),
     ) -> Step<'b> {
-        let ((framing, skip), mut bytes) = (self.end_without_body(head), Vec::new());
+        let (framing, skip) = self.end_without_body(head);
+        let mut bytes = Vec::new();
         write(framing, &mut bytes);
         let reply = ImmediateReply::Bytes(context.scratch.alloc_slice_copy(&bytes));
         Step::Reply { consumed: head.bytes.max(1), reply, skip }

@@ -416,7 +416,7 @@ impl RespDecoder {
                 denial.expect("it is there")
             }
             Ok(command) if self.collects(command) => {
-                self.collect(command, (words.count, all), end, context)
+                self.collect(command, words.count, all, end, context)
             }
             Ok(command)
                 if self.mode == Mode::Subscriptions && !command.has(flags::WHILE_SUBSCRIBED) =>

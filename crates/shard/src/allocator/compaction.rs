@@ -129,8 +129,8 @@ impl Allocator {
         keys: &mut Keyspace<'_>,
     ) -> bool {
         keys.items.slab_mut().borrow_for_write(None);
-        let (may_overdraw, headroom_pages) =
-            (self.may_overdraw(keys.items), self.compaction.headroom_pages);
+        let may_overdraw = self.may_overdraw(keys.items);
+        let headroom_pages = self.compaction.headroom_pages;
         let evicts = !may_overdraw && self.has_victims(keys.items);
         if !keys.items.slab().has_free_pages()
             && evicts

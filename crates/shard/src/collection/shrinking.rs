@@ -28,7 +28,8 @@ impl Shard {
         let small = large.shrunken(&thresholds, &chunks!(self, head.item, now));
         self.items.chain_mut(chain).collection = Some(large);
         let mut small = small?;
-        let stored = (small.value_type(), Stored::Packed(small.packed(false)?));
-        self.place_collection(request, Some(head), stored, now).map(drop)
+        let value_type = small.value_type();
+        let stored = Stored::Packed(small.packed(false)?);
+        self.place_collection(request, Some(head), value_type, stored, now).map(drop)
     }
 }

@@ -43,7 +43,7 @@ impl Shard {
         let Some(deadline) = self.items.near_deadline_of(&head) else {
             return self.reply_hit(request, get, &{ head }, now);
         };
-        Response::Hit(self.items.hit_until(deadline, (class, request.key.len()), &head, now))
+        Response::Hit(self.items.hit_until(deadline, class, request.key.len(), &head, now))
     }
 
     /// Returns the response to a read whose value exceeds the reply limit. Nothing is changed or

@@ -195,7 +195,8 @@ impl Items {
     /// Counts an item that is about to be evicted.
     #[inline]
     pub(crate) fn count_evicted(&mut self, head: &Head, now: Instant, counters: &mut Counters) {
-        let (used, unfetched) = (self.used_at(head), u64::from(!head.has(item::FETCHED)));
+        let used = self.used_at(head);
+        let unfetched = u64::from(!head.has(item::FETCHED));
         let class = &mut self.class_counters[self.slab.class_of(head.item) as usize];
         class.evicted += 1;
         class.evicted_nonzero += u64::from(head.has(HAS_TTL));

@@ -38,7 +38,8 @@ impl ChunkSet {
     /// Returns an empty set for the pages listed in the restart metadata.
     fn new(restart_metadata: &RestartMetadata) -> Option<Self> {
         let page_shift = restart_metadata.get(Word::PageShift) as u32;
-        let (mut pages, mut count) = (Vec::new(), 0);
+        let mut pages = Vec::new();
+        let mut count = 0;
         for (_, role) in restart_metadata.pages() {
             let PageRole::Chunks { bytes, .. } = role else {
                 pages.push((0, count));
@@ -97,7 +98,8 @@ impl ChunkSet {
 
     /// Iterates over a page's chunks up to its last member, with whether each is in the set.
     pub(crate) fn chunks(&self, page: u32) -> impl Iterator<Item = (ItemRef, bool)> {
-        let ((bytes, first), start) = (self.pages[page as usize], self.bounds(page).start);
+        let (bytes, first) = self.pages[page as usize];
+        let start = self.bounds(page).start;
         let all = (1u32 << self.page_shift).checked_div(bytes).unwrap_or(0) as usize;
         let count =
             (0..all).rfind(|number| self.has_bit(first + number)).map_or(0, |last| last + 1);
@@ -126,7 +128,8 @@ impl Items {
     pub(super) fn read_roots(&mut self) -> Option<ChunkSet> {
         let restart_metadata = self.slab.restart_metadata.as_ref()?;
         let chunks = ChunkSet::new(restart_metadata)?;
-        let (mut segments, mut overflow) = (Vec::new(), Vec::new());
+        let mut segments = Vec::new();
+        let mut overflow = Vec::new();
         for (number, role) in restart_metadata.pages() {
             match role {
                 PageRole::Segment(place) => segments.push((place, chunks.bounds(number).start)),
@@ -137,9 +140,10 @@ impl Items {
         segments.sort_unstable();
         let segments =
             (0..).zip(segments).map(|(due, (place, start))| (due == place).then_some(start));
-        let (pages, buckets) =
-            ((segments.collect::<Option<_>>()?, overflow), restart_metadata.get(Word::Buckets));
-        self.index = Index::found(pages, chunks.bounds(0).len(), buckets.try_into().ok()?)?;
+        let segments = segments.collect::<Option<_>>()?;
+        let buckets = restart_metadata.get(Word::Buckets);
+        self.index =
+            Index::found(segments, overflow, chunks.bounds(0).len(), buckets.try_into().ok()?)?;
         self.wheel.begin_at(restart_metadata.get(Word::Tick));
         self.flush.take_roots((0..).map(|number| restart_metadata.get_nth(Word::Flush, number)))?;
         Some(chunks)
@@ -161,7 +165,8 @@ impl Items {
         chunks: &ChunkSet,
         is_live: impl Fn(usize) -> bool,
     ) -> Option<Vec<(ItemRef, ItemRef)>> {
-        let (memory, mut pieces) = (self.slab.memory(), Vec::new());
+        let memory = self.slab.memory();
+        let mut pieces = Vec::new();
         for (page, role) in self.slab.restart_metadata.as_ref()?.pages() {
             let PageRole::Chunks { bytes, piece_bound } = role else { continue };
             let starts = chunks.bounds(page).step_by(bytes as usize).take(piece_bound as usize);
@@ -243,11 +248,13 @@ fn remove_parts(
     anchor: ItemRef,
     pieces: &mut BTreeSet<ItemRef>,
 ) -> Option<()> {
-    let (mut last, mut bytes) = (anchor, 0);
+    let mut last = anchor;
+    let mut bytes = 0;
     (chunks.find(anchor)?.0 >= ANCHOR_BYTES).then_some(())?;
     while let Some(part) = next_part(memory, last) {
         pieces.remove(&part).then_some(())?;
-        (last, bytes) = (part, bytes + chunks.find(part)?.0 - PART_HEADER_BYTES);
+        bytes = bytes + chunks.find(part)?.0 - PART_HEADER_BYTES;
+        last = part;
     }
     (1..=bytes).contains(&long_blocks::capacity(memory, anchor)).then_some(())
 }

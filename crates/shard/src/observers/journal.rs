@@ -204,7 +204,9 @@ impl Observers {
                 (false, matches!(call.function, KeyCommand::Expire | KeyCommand::Persist))
             }
         };
-        let (key, hash, is_write) = (request.key, request.hash, is_write(&request.operation));
+        let key = request.key;
+        let hash = request.hash;
+        let is_write = is_write(&request.operation);
         let record = (!is_certain).then(|| versions.record(key, hash, now, items));
         // All steps of a cluster transaction share one version, which hides a later step's change.
         let is_hidden = |record: &StoredRecord<'_>| {
@@ -317,7 +319,9 @@ impl Observers {
         items: &Items,
     ) {
         let Some((_, head)) = items.find_any(request.key, request.hash) else { return };
-        let (after, deadline, marks) = (head.version, items.deadline_of(&head), head.marks);
+        let after = head.version;
+        let deadline = items.deadline_of(&head);
+        let marks = head.marks;
         let state = KeyState::Amended(Delta { before, after, deadline, marks, call });
         if let Some(journal) = &mut self.journal {
             journal.pending = None;
@@ -337,11 +341,15 @@ impl Observers {
         self.journal_delta(request, None, Some(old.version), items);
         let Some(journal) = &mut self.journal else { return };
         let head = Head::read(items.memory(), old.item);
-        let (value_type, deadline) = (items.type_of(&head), items.deadline_of(&head));
-        let (marks, version, flags, token) = (head.marks, head.version, 0, None);
+        let value_type = items.type_of(&head);
+        let deadline = items.deadline_of(&head);
+        let marks = head.marks;
+        let version = head.version;
+        let flags = 0;
+        let token = None;
         let item =
             JournalItem { is_first: false, value_type, marks, flags, version, deadline, token };
-        put_collection(request.full_key(), item, (&head, known), &mut journal.records, items);
+        put_collection(request.full_key(), item, &head, known, &mut journal.records, items);
     }
 
     /// Bytes of the records that have not been taken.
@@ -402,8 +410,8 @@ impl Observers {
             is_of_leader,
             ..
         } = &mut *journal;
-        let (start, record) =
-            (records.len(), versions.record(key, pending.hash, pending.now, items));
+        let start = records.len();
+        let record = versions.record(key, pending.hash, pending.now, items);
         if *repeats_persisted {
             pending.before.take_if(|before| expires(*before) && !expires(facts(record.as_ref())));
         }
@@ -483,9 +491,10 @@ impl Pending {
 
 #[inline]
 pub(crate) fn journal_item(record: &StoredRecord<'_>, live: &LiveRecord<'_>) -> JournalItem {
-    let (&StoredRecord { version, value_type, .. }, &LiveRecord { marks, flags, .. }) =
-        (record, live);
-    let (deadline, token) = (live.deadline, live.token);
+    let &StoredRecord { version, value_type, .. } = record;
+    let &LiveRecord { marks, flags, .. } = live;
+    let deadline = live.deadline;
+    let token = live.token;
     JournalItem { is_first: true, value_type, marks, flags, version, deadline, token }
 }
 
@@ -523,7 +532,7 @@ fn put_outcome(
         JournalRecord::Key(key, KeyState::Amended(delta)).put(out);
     } else {
         let (_, head) = items.find_any(key.bytes, pending.hash).expect("it has a record");
-        put_collection(key, item, (&head, 0), out, items);
+        put_collection(key, item, &head, 0, out, items);
     }
 }
 
@@ -542,11 +551,13 @@ fn put_condition(key: Key<'_>, hash: KeyHash, item: JournalItem, out: &mut Vec<u
 fn put_collection(
     key: Key<'_>,
     item: JournalItem,
-    (head, known): (&Head, usize),
+    head: &Head,
+    known: usize,
     out: &mut Vec<u8>,
     items: &Items,
 ) {
-    let (memory, value_type) = (items.memory(), item.value_type);
+    let memory = items.memory();
+    let value_type = item.value_type;
     let Some(chain) = head.chain(memory) else {
         let packed = head.unchained_value(memory);
         return item.put(key, out, |out| {

@@ -85,7 +85,8 @@ impl Versions {
 
     /// Retains tombstones from now on, and leaves the choice of versions to the caller.
     pub(crate) fn retain_tombstones(&mut self, policy: TombstonePolicy) {
-        let (table, released) = (Table::new(policy.bytes_max), Instant::default());
+        let table = Table::new(policy.bytes_max);
+        let released = Instant::default();
         let tombstones = Tombstones {
             policy,
             table,

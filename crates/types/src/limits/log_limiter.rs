@@ -171,7 +171,8 @@ impl Window {
     /// Restarts the window if it is over. The suppressed count remains, to be reported.
     fn renew(&mut self, now: Instant) {
         if self.is_over(now) {
-            (self.since, self.written) = (now, 0);
+            self.since = now;
+            self.written = 0;
         }
     }
 }

@@ -21,7 +21,8 @@ pub trait CoreView {
     fn scan_keys(
         &mut self,
         database: Database,
-        from: (u64, usize),
+        position: u64,
+        count: usize,
         visit: &mut dyn FnMut(&[u8], ValueType),
     ) -> Option<u64>;
 

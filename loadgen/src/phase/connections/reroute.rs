@@ -74,7 +74,8 @@ impl Connections<'_> {
             match same {
                 Some(endpoint) if taken[endpoint] < each => {
                     taken[endpoint] += 1;
-                    (entry.endpoint, entry.moving) = (endpoint, false);
+                    entry.endpoint = endpoint;
+                    entry.moving = false;
                 }
                 _ => homeless.push(slot),
             }

@@ -14,7 +14,8 @@ impl<S: Records> CoreView for PinnedKeys<'_, S> {
     fn scan_keys(
         &mut self,
         database: Database,
-        (position, count): (u64, usize),
+        position: u64,
+        count: usize,
         visit: &mut dyn FnMut(&[u8], ValueType),
     ) -> Option<u64> {
         let Self(store, now) = self;

@@ -37,8 +37,10 @@ impl CopyMeter {
             self.total_bytes = bytes_left.saturating_add(self.received_bytes(now));
         }
         self.total_bytes = self.total_bytes.max(bytes_left);
-        let (total, left) = (u128::from(self.total_bytes), u128::from(bytes_left));
-        let (done, elapsed) = (total - left, now.uptime.saturating_sub(self.start.uptime));
+        let total = u128::from(self.total_bytes);
+        let left = u128::from(bytes_left);
+        let done = total - left;
+        let elapsed = now.uptime.saturating_sub(self.start.uptime);
         let percent = (100 * done).checked_div(total)?.min(99) as u8;
         let millis_left = (elapsed.as_millis() * left).checked_div(done);
         let seconds_left = millis_left.and_then(|it| u32::try_from(it.div_ceil(1000).max(1)).ok());

@@ -61,7 +61,8 @@ impl Walk for ClusterScanWalk {
         if self.is_partial {
             return Frame::Instead(encoded(|data| data.error(MIXED_VERSIONS)));
         }
-        let (slot, number) = (self.slot.unwrap_or(0), self.keys.next_cursor(next));
+        let slot = self.slot.unwrap_or(0);
+        let number = self.keys.next_cursor(next);
         let head = encoded(|data| {
             data.list(2);
             data.bytes(ClusterCursor { slot, number }.to_string().as_bytes());

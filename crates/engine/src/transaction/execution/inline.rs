@@ -135,7 +135,9 @@ impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
         if engine.router.message_order.has_pending() {
             return Err(Halt::Core(visit.core));
         }
-        let (client, context, budget) = (self.client, self.context, &mut self.budget);
+        let client = self.client;
+        let context = self.context;
+        let budget = &mut self.budget;
         engine.participate(|participant| {
             let databases = &DatabaseMap::default();
             let access = Access::Inspect { can_pause: true };
@@ -295,7 +297,8 @@ impl Engine {
         let (home, _) = *cores.last().expect("a program has a core");
         for (core, undo) in cores {
             let place = place_of(&transaction.parts, core);
-            (transaction.due, transaction.parts[place].undo) = (place, undo);
+            transaction.due = place;
+            transaction.parts[place].undo = undo;
             self.or_neighbour(core, outbox).participate(|it| {
                 it.claim_free_part(&mut transaction);
                 if it.storage.shard.has_promises() {
@@ -345,7 +348,8 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> bool {
-        let (staging, now) = (call.staging(), context.now);
+        let staging = call.staging();
+        let now = context.now;
         let keys =
             || call.keys_in(database).chain(staging.iter().map(|bytes| Key { database, bytes }));
         let Some(mut cores) = self.cores_of_command(call, keys(), outbox) else { return false };
@@ -389,7 +393,7 @@ impl Engine {
                     Started { executor, cores, capacity: CAPACITY_BYTES, now, has_logged };
                 self.take_over(transaction, started, outbox);
                 let commands = call.arguments.0.to_vec();
-                Execution::begin(session, (Purpose::Program, form), commands, now, ExecStage::Away);
+                Execution::begin(session, Purpose::Program, form, commands, now, ExecStage::Away);
                 return true;
             }
         }

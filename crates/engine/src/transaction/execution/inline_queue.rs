@@ -426,6 +426,6 @@ impl Engine {
         };
         outbox.transact(transaction.await_handover(), transaction);
         let replies = std::mem::take(replies);
-        Execution::begin(session, (Purpose::Reply, form), replies, context.now, ExecStage::Away);
+        Execution::begin(session, Purpose::Reply, form, replies, context.now, ExecStage::Away);
     }
 }

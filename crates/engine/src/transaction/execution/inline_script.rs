@@ -180,14 +180,17 @@ impl Engine {
         let mut transaction = program_transaction(context, outbox);
         assert!(call.command.runs_script(), "only a script releases the locks that it is given");
         let program = Box::new(ScriptProgram::of(Arc::clone(host), home, runner));
-        let (planner, database) = (self.planner(), call.database);
+        let planner = self.planner();
+        let database = call.database;
         let keys = planner.script_keys(&call);
         planner.plan_program(&mut transaction, (program, needs_of(&call)), keys, database);
         transaction.set_publisher(publisher.flatten());
         let has_logged = self.logged_by(cores, outbox) > logged;
-        let (cores, capacity, now) = (cores.take(), CAPACITY_BYTES_MIN, context.now);
+        let cores = cores.take();
+        let capacity = CAPACITY_BYTES_MIN;
+        let now = context.now;
         self.take_over(transaction, Started { executor, cores, capacity, now, has_logged }, outbox);
-        await_script(session, (form, call.command, call.arguments), context.now, ExecStage::Away);
+        await_script(session, form, call.arguments, context.now, ExecStage::Away);
         Ok(())
     }
 }

@@ -35,7 +35,7 @@ impl Engine {
         }
         let count = u32::from(!arguments.is_empty());
         let command = TransactionCommand::MultiKey(form.command, Arguments(&arguments), count);
-        self.begin_planning(session, (command, form), context, out, outbox);
+        self.begin_planning(session, command, form, context, out, outbox);
         true
     }
 
@@ -52,7 +52,7 @@ impl Engine {
         let mut arguments = Vec::new();
         words.into_iter().for_each(|word| Arguments::push(&mut arguments, word));
         let command = TransactionCommand::MultiKey(form.command, Arguments(&arguments), 2);
-        self.begin_planning(session, (command, form), context, out, outbox);
+        self.begin_planning(session, command, form, context, out, outbox);
     }
 }
 

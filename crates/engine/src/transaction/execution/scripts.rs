@@ -263,7 +263,7 @@ impl Engine {
             }
         } else {
             let stage = self.planner().send_script(&host, call, locks.is_on_keys, context, outbox);
-            await_script(session, asked, context.now, stage);
+            await_script(session, form, asked.2, context.now, stage);
         }
         self.scripts = Some(host);
     }

@@ -62,7 +62,8 @@ impl Tour {
         pattern: Option<&[u8]>,
         cores: impl DoubleEndedIterator<Item = u32>,
     ) -> Self {
-        let (pattern, cores) = (pattern.map(<[u8]>::to_vec), cores.rev().collect());
+        let pattern = pattern.map(<[u8]>::to_vec);
+        let cores = cores.rev().collect();
         Self {
             task,
             pattern,
@@ -182,7 +183,8 @@ impl Program for Tour {
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
         let found_bytes = self.dropped_bytes + self.bytes.len();
         if found_bytes > context.capacity {
-            (self.dropped_bytes, self.bytes) = (found_bytes, Vec::new());
+            self.dropped_bytes = found_bytes;
+            self.bytes = Vec::new();
         }
         match self.cores.last() {
             _ if found_bytes > context.capacity_max => {
@@ -195,7 +197,8 @@ impl Program for Tour {
             }
             // Only KEYS outside a transaction starts with less than the maximum.
             _ if self.dropped_bytes > 0 => {
-                (self.count, self.dropped_bytes) = (0, 0);
+                self.count = 0;
+                self.dropped_bytes = 0;
                 self.cores = (0..context.core_count).rev().collect();
                 // Keys may be added before the next attempt.
                 let bytes = found_bytes + found_bytes / 8;
@@ -224,7 +227,7 @@ impl Program for Tour {
                 let held = core.standalone().map(|core| core.key_count(*database) as usize);
                 let mut left = left.as_mut().filter(|left| held.is_none_or(|held| held > **left));
                 let records = left.as_ref().map_or(VISIT_RECORDS, |left| VISIT_RECORDS.min(**left));
-                next = core.scan_keys(*database, (*position, records), &mut |key, value_type| {
+                next = core.scan_keys(*database, *position, records, &mut |key, value_type| {
                     key_bytes += key.len();
                     if wanted.is_none_or(|wanted| wanted == value_type) && matches(key) {
                         DataWriter(bytes).bytes(key);
@@ -236,7 +239,7 @@ impl Program for Tour {
             Task::AnyKey(database, random) => {
                 let from =
                     random.take().map_or(*position, |share| standalone(core).scan_position(share));
-                next = core.scan_keys(*database, (from, VISIT_RECORDS), &mut |key, _| {
+                next = core.scan_keys(*database, from, VISIT_RECORDS, &mut |key, _| {
                     if std::mem::replace(count, 1) == 0 {
                         DataWriter(bytes).bytes(key);
                     }

@@ -276,7 +276,8 @@ impl CompactDecoder {
         context: &Context<'b>,
     ) -> Step<'b> {
         if form.opcode.spec().kind == Kind::Report {
-            let (key, value) = ((head.key, head.fields), (head.value_at, head.value_bytes));
+            let key = (head.key, head.fields);
+            let value = (head.value_at, head.value_bytes);
             return reports::report_step(form, key, value, input, context).unwrap_or_else(
                 |error| self.refuse(error, input.first_chunk().expect("read before"), context),
             );
@@ -297,7 +298,7 @@ impl CompactDecoder {
                 }
             }
         }
-        admin_step(form, self.database, consumed, (head.key, &head.fields, value), context)
+        admin_step(form, self.database, consumed, head.key, &head.fields, value, context)
     }
 
     /// Decodes the entry that starts at `at`. Only a whole entry advances the decoder, so an
@@ -483,7 +484,9 @@ fn admin_step<'b>(
     form: CompactForm,
     database: Database,
     consumed: usize,
-    (key, fields, value): (&'b [u8], &Fields, &'b [u8]),
+    key: &'b [u8],
+    fields: &Fields,
+    value: &'b [u8],
     context: &Context<'b>,
 ) -> Step<'b> {
     let command = match form.opcode {

@@ -87,7 +87,7 @@ impl HttpDecoder {
                 return self.refuse(head, NEEDS_LENGTH, context);
             }
             Err(Lack::TooLong(bytes)) => {
-                return self.refuse_value((request, reply_context), head, bytes);
+                return self.refuse_value(request, reply_context, head, bytes);
             }
         };
         let Operation::Store(store) = &mut request.operation else { unreachable!("only stores") };

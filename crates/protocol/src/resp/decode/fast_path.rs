@@ -67,14 +67,16 @@ const fn slot_of(name: u64) -> usize {
 
 /// A hash table of the rows by name, with linear probing.
 static ROWS: [Option<Row>; SLOTS] = {
-    let (mut rows, mut number) = ([None; SLOTS], 0);
+    let mut rows = [None; SLOTS];
+    let mut number = 0;
     while number < RespCommand::ALL.len() {
         let command = RespCommand::ALL[number];
         let letters = RESP_COMMANDS[number].command.name.as_bytes();
         if let Some(way) = Way::of(command)
             && letters.len() <= NAME_BYTES_MAX
         {
-            let (mut name, mut at) = (0, 0);
+            let mut name = 0;
+            let mut at = 0;
             while at < letters.len() {
                 assert!(letters[at].is_ascii_uppercase(), "others have no second case");
                 name |= (letters[at] as u64) << (8 * at);
@@ -135,7 +137,8 @@ fn recognise(input: &[u8]) -> Option<Recognised<'_>> {
     else {
         return None;
     };
-    let (words, length) = (usize::from(words - b'0'), usize::from(length - b'0'));
+    let words = usize::from(words - b'0');
+    let length = usize::from(length - b'0');
     let row = row_named(rest.first_chunk()?, length)?;
     let mut unread = Arguments(rest.get(length + 2..)?);
     let key = unread.next()?;
@@ -191,8 +194,8 @@ impl RespDecoder {
                 if !context.limits.value_fits(value.len()) {
                     return None;
                 }
-                let (operation, form) =
-                    (Operation::Store(stored(value)), self.begin(RespCommand::Set));
+                let operation = Operation::Store(stored(value));
+                let form = self.begin(RespCommand::Set);
                 let (request, reply_context) = with_reply(key, operation, form, context);
                 return Some(take(input.len() - words.0.len(), request, reply_context));
             }
@@ -271,7 +274,7 @@ impl RespDecoder {
         self.save_for_undo();
         self.begin(row.command);
         let all = Arguments(&input[b"*2\r\n".len()..consumed]);
-        Some(self.collect(row.command, (words, all), consumed, context).unwrap_or_else(|refusal| {
+        Some(self.collect(row.command, words, all, consumed, context).unwrap_or_else(|refusal| {
             Step::Reply { consumed, reply: error(&refusal, context), skip: 0 }
         }))
     }

@@ -241,7 +241,9 @@ impl RespDecoder {
             (_, Watches::Here) => None,
             (Some(mut collected), Watches::Remote) => {
                 collected.commands = Vec::new();
-                (collected.count, collected.may_grow, collected.may_write) = (0, false, false);
+                collected.count = 0;
+                collected.may_grow = false;
+                collected.may_write = false;
                 Some(collected)
             }
             // This node has refused the WATCH, and the client has had the error.
@@ -301,7 +303,8 @@ impl RespDecoder {
     pub(super) fn collect<'b>(
         &mut self,
         command: RespCommand,
-        (count, words): (usize, Arguments<'b>),
+        count: usize,
+        words: Arguments<'b>,
         consumed: usize,
         context: &Context<'b>,
     ) -> Decoded<'b> {
@@ -392,7 +395,8 @@ impl Collected {
         self.commands = Vec::new();
         self.count = 0;
         // No command will execute, whether or not the watched keys change.
-        (self.watched, self.watched_bytes) = (Vec::new(), 0);
+        self.watched = Vec::new();
+        self.watched_bytes = 0;
     }
 }
 

@@ -146,7 +146,8 @@ pub(super) fn push_changed_ranges(
 
 /// The arguments of the SETRANGE that writes this range of `value`.
 fn range_arguments(value: Value<'_>, range: Range<usize>) -> Vec<u8> {
-    let (mut bytes, mut start) = (Vec::with_capacity(range.len()), 0);
+    let mut bytes = Vec::with_capacity(range.len());
+    let mut start = 0;
     for part in value.parts() {
         let within = |at: usize| at.saturating_sub(start).min(part.len());
         bytes.extend_from_slice(&part[within(range.start)..within(range.end)]);

@@ -24,8 +24,8 @@ pub(crate) fn record_tombstone(
     tombstone: Option<Tombstone>,
 ) {
     let (version, until) = tombstone.map_or((0, 0), |it| (it.version, it.until.as_millis()));
-    let (mut half, bytes) =
-        (metadata.get(Word::TombstoneHalf) as usize % 2, ENTRY_BYTES + key.len());
+    let mut half = metadata.get(Word::TombstoneHalf) as usize % 2;
+    let bytes = ENTRY_BYTES + key.len();
     if metadata.get_nth(Word::TombstoneBytes, half) as usize + bytes
         > metadata.tombstones(half).len()
     {
@@ -87,7 +87,8 @@ impl Versions {
 }
 
 fn read_entry<'b>(entries: &mut Reader<'b>) -> Option<(Key<'b>, Tombstone)> {
-    let (version, until) = (entries.u64().ok()?, Instant::from_millis(entries.u64().ok()?));
+    let version = entries.u64().ok()?;
+    let until = Instant::from_millis(entries.u64().ok()?);
     let database = Database::new(entries.u8().ok()?)?;
     let bytes = entries.long().ok().filter(|key| u16::try_from(key.len()).is_ok())?;
     Some((Key { database, bytes }, Tombstone { version, until }))
