@@ -408,6 +408,8 @@ mod tests {
             (format!("{DATABASE}batch-size = 0\n{PREFIX}"), "batch-size must be from 1"),
             (format!("{DATABASE}audit-rows = 1001\n{PREFIX}"), "audit-rows must be from 0"),
             (format!("database = 'target_session_attrs=standby'\n{PREFIX}"), "must be any, read-"),
+            (format!("database = 'target_session_attrs=standby'\n{PREFIX}"), "a standby cannot"),
+            (format!("database = 'target_session_attrs=prefer-standby'\n{PREFIX}"), "a standby"),
             (format!("{DATABASE}interval = '0s'\n{PREFIX}"), "interval must be a time"),
             (format!("{DATABASE}database-ca = '/absent'\n{PREFIX}"), "cannot read /absent"),
             (format!("{DATABASE}{PREFIX}load = 'SELECT'"), "prefix \"a\": give either"),

@@ -9,6 +9,8 @@ use crate::failure::{Failure, Kind};
 
 const IS_READ_ONLY: &str = "SHOW transaction_read_only";
 const IS_STANDBY: &str = "SELECT pg_catalog.pg_is_in_recovery()";
+const CHOICES: &str =
+    "database: target_session_attrs must be any, read-write, read-only or primary";
 
 #[derive(Clone, Copy)]
 pub enum Role {
@@ -25,10 +27,11 @@ impl Role {
             Some("read-write") => Ok(Self::ReadWrite),
             Some("read-only") => Ok(Self::ReadOnly),
             Some("primary") => Ok(Self::Primary),
-            Some(_) => {
-                Err("database: target_session_attrs must be any, read-write, read-only or primary"
-                    .into())
-            }
+            Some(name @ ("standby" | "prefer-standby")) => Err(format!(
+                "{CHOICES}, not {name}: a standby cannot store writes, and its rows can be older \
+                 than their invalidations (PGTARGETSESSIONATTRS applies unless the URL has a value)"
+            )),
+            Some(_) => Err(CHOICES.into()),
         }
     }
 
