@@ -102,7 +102,8 @@ impl Parameters {
     }
 
     fn read_url(&mut self, text: &str) -> Option<()> {
-        let (login, rest) = text.split_once('@').unwrap_or(("", text));
+        let parts = text.split_once('@').filter(|(before, _)| !ends_in_parameter(before));
+        let (login, rest) = parts.unwrap_or(("", text));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (addresses, name) = rest.split_once('/').unwrap_or((rest, ""));
@@ -139,6 +140,13 @@ impl Parameters {
         }
         Some(())
     }
+}
+
+/// Whether a URL's start has the form `HOST/NAME?KEY=`, so that an `@` after it is part of a value.
+/// libpq ends the login at any `/`, but the driver allows one in a password.
+fn ends_in_parameter(start: &str) -> bool {
+    let path = start.split_once('/').map_or("", |(_, path)| path);
+    path.split_once('?').is_some_and(|(_, query)| query.contains('='))
 }
 
 /// The text of a password file, unless it is missing or others have access to it.
@@ -196,6 +204,13 @@ mod tests {
             let parsed = Parameters::parse(text).and_then(Parameters::into_driver_config);
             assert_eq!(parsed, text.parse().ok(), "{text}");
         }
+    }
+
+    #[test]
+    fn an_at_sign_in_a_parameter_does_not_end_a_login() {
+        let mut parameters = Parameters::parse("postgresql://db:1/app?user=me@corp").unwrap();
+        assert_eq!(parameters.remove("host").as_deref(), Some("db"));
+        assert_eq!(parameters.remove("user").as_deref(), Some("me@corp"));
     }
 
     #[test]
