@@ -21,8 +21,10 @@ use crate::role::Role;
 /// How long after a statement's time limit the server must have reported it.
 const GRACE: Duration = Duration::from_secs(5);
 
-const IS_DIRECT: &str =
-    "SELECT 1 FROM pg_settings WHERE name = 'lock_timeout' AND source = 'client'";
+/// Whether the connection is direct, and its default isolation level.
+const PROPERTIES: &str =
+    "SELECT source = 'client', current_setting('default_transaction_isolation')
+    FROM pg_settings WHERE name = 'lock_timeout'";
 /// Lists the statements that the driver has prepared in this transaction.
 const DRIVER_STATEMENTS: &str =
     "SELECT name FROM pg_prepared_statements WHERE prepare_time >= now() AND name ~ '^s[0-9]+$'";
@@ -79,6 +81,8 @@ pub struct Connection {
     role: Role,
     pub limits: Limits,
     pub is_pooled: bool,
+    /// Whether transactions were serializable by default when it was opened.
+    is_serializable: bool,
     pub route: Route,
 }
 
@@ -86,10 +90,23 @@ impl Connection {
     pub async fn open(connector: &Connector, limits: Limits) -> Result<Self, Failure> {
         let options = format!("-c {}", limits.settings().join(" -c "));
         let (client, socket, route) = connector.connect(&options).await?;
-        let asked = async { Ok(client.simple_query(IS_DIRECT).await?) };
+        let asked = async { Ok(client.simple_query(PROPERTIES).await?) };
         let replies = within(connector.timeout(), asked).await?;
-        let is_pooled = !replies.iter().any(|it| matches!(it, SimpleQueryMessage::Row(_)));
-        Ok(Self { client, _socket: socket, role: connector.role, limits, is_pooled, route })
+        let property = |column: usize| {
+            replies.iter().find_map(|reply| match reply {
+                SimpleQueryMessage::Row(row) => row.get(column),
+                _ => None,
+            })
+        };
+        Ok(Self {
+            client,
+            _socket: socket,
+            role: connector.role,
+            limits,
+            is_pooled: property(0) != Some("t"),
+            is_serializable: property(1) == Some("serializable"),
+            route,
+        })
     }
 
     /// Executes `work`, but fails as in an outage if the server no longer fits
@@ -116,9 +133,25 @@ impl Connection {
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
+        self.transaction_from("BEGIN", work).await
+    }
+
+    /// The same, with a new snapshot for each statement, whatever the default isolation level is.
+    pub async fn read_committed<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        self.transaction_from("BEGIN ISOLATION LEVEL READ COMMITTED", work).await
+    }
+
+    async fn transaction_from<T>(
+        &self,
+        begin: &str,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
         let begin = match self.is_pooled {
-            true => format!("BEGIN; SET LOCAL {}", self.limits.settings().join("; SET LOCAL ")),
-            false => "BEGIN".into(),
+            true => format!("{begin}; SET LOCAL {}", self.limits.settings().join("; SET LOCAL ")),
+            false => begin.into(),
         };
         let outage = |error| Failure::new(Kind::Outage, Failure::from(error));
         within(self.limits.reply(), async {
@@ -143,6 +176,23 @@ impl Connection {
             true => self.transaction(work).await,
             false => within(self.limits.reply(), work).await,
         }
+    }
+
+    /// Executes loads under the time limits. They are not serializable, since PostgreSQL could then
+    /// cancel another program's transaction for their sake.
+    pub async fn loading<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        match self.loads_in_transaction() {
+            true => self.read_committed(work).await,
+            false => within(self.limits.reply(), work).await,
+        }
+    }
+
+    /// Whether a failure within [`Self::loading`] also aborts the later statements.
+    pub fn loads_in_transaction(&self) -> bool {
+        self.is_pooled || self.is_serializable
     }
 
     /// Executes `work`, which prepares statements, and removes those that the driver has prepared

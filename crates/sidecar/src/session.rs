@@ -153,15 +153,15 @@ impl Session {
         let (connection, statements) = (&self.connection, &self.prepared[&at]);
         let keys: Vec<_> = run.iter().map(|it| self.config.mappings[at].row_key(&it.key)).collect();
         let loads = join_all(keys.iter().map(|key| statements.load(connection, key)));
-        let mut results = connection.in_role(connection.limited(async { Ok(loads.await) })).await?;
-        if connection.is_pooled
+        let mut results = connection.in_role(connection.loading(async { Ok(loads.await) })).await?;
+        if connection.loads_in_transaction()
             && let Some(first) = results.iter().position(Result::is_err)
         {
             // The failure has aborted the transaction, and so the later loads.
             for at in first + 1..keys.len() {
                 results[at] = match &results[at - 1] {
                     Err(failure) if failure.kind != Kind::Refused => Err(failure.clone()),
-                    _ => connection.limited(statements.load(connection, keys[at])).await,
+                    _ => connection.loading(statements.load(connection, keys[at])).await,
                 };
             }
         }

@@ -90,14 +90,14 @@ impl Statements {
     ) -> Result<Option<Vec<Result<Found, Failure>>>, Failure> {
         let current = async { texts(connection, &self.read_stamp, &[&table.to_string()]).await };
         let both = join(current, join_all(keys.iter().map(|key| self.load(connection, key))));
-        let (current, mut results) = connection.limited(async { Ok(both.await) }).await?;
+        let (current, mut results) = connection.loading(async { Ok(both.await) }).await?;
         if current? != self.stamp {
             return Ok(None);
         }
         for (key, result) in keys.iter().zip(&mut results) {
-            // Behind a pooler, the first error has aborted the transaction.
+            // In a transaction, the first error has aborted the later loads.
             if result.as_ref().is_err_and(|it| it.sqlstate() == Some("25P02")) {
-                *result = connection.limited(self.load(connection, key)).await;
+                *result = connection.loading(self.load(connection, key)).await;
             }
             if result.as_ref().is_err_and(is_untranslatable) && !can_encode(connection, key).await {
                 *result = Ok(None);

@@ -197,3 +197,21 @@ fn a_sidecar_that_waits_for_a_migration_does_not_make_it_a_deadlock_victim() {
     assert_eq!(sidecar.wait().code(), Some(1));
     assert!(sidecar.log().contains("CREATE PUBLICATION"));
 }
+
+#[test]
+fn a_load_does_not_cancel_a_serializable_transaction() {
+    let schema = format!(
+        "{ITEMS} CREATE TABLE other ();
+         ALTER DATABASE postgres SET default_transaction_isolation = serializable"
+    );
+    let started = Followed::start("serializable", &schema, PATIENT, &["items"]);
+    let setup = require!(started, "PostgreSQL");
+    let program = Program::connect(&setup.url()).unwrap();
+    program.execute("BEGIN; TABLE other; UPDATE items SET n = 1").unwrap();
+    setup.query("INSERT INTO other DEFAULT VALUES");
+    // A serializable reader would come after the insert, but before the update that precedes it.
+    assert_eq!(setup.get("items:1"), item(1, 0));
+    assert_eq!(setup.get("items:x"), MISS);
+    program.execute("COMMIT").unwrap();
+    setup.wait_for_value("items:1", &item(1, 1));
+}
