@@ -47,9 +47,7 @@ impl<'p> Publisher<'p> {
         let connection = &self.connection;
         let name = &self.config.following.publication;
         let work = async {
-            connection.execute(&Query::unnamed(sql::WITHOUT_JIT, &[]), &[]).await?;
-            let mut statements =
-                texts(connection, &self.repairs, &[name, &self.scope, &tables]).await?;
+            let mut statements = self.repairs(&tables).await?;
             if !tables.is_empty() {
                 statements.push(self.adding_statement(&tables).await?);
             }
@@ -66,6 +64,13 @@ impl<'p> Publisher<'p> {
             Err(Failure::new(Kind::Setup, message))
         };
         connection.in_role(connection.transaction(work)).await
+    }
+
+    /// The result of [`sql::REPAIRS`]. Call it in a transaction.
+    async fn repairs(&self, tables: &[String]) -> Result<Vec<String>, Failure> {
+        self.connection.execute(&Query::unnamed(sql::WITHOUT_JIT, &[]), &[]).await?;
+        let name = &self.config.following.publication;
+        texts(&self.connection, &self.repairs, &[name, &self.scope, &tables]).await
     }
 
     async fn adding_statement(&self, tables: &[String]) -> Result<String, Failure> {
@@ -91,20 +96,42 @@ impl<'p> Publisher<'p> {
         }
         outcome?;
         match addition {
-            Some(statement) => self.execute(&statement).await,
+            Some(statement) => self.add(&statement).await,
             None => Ok(()),
         }
     }
 
-    /// The locks of these statements block no read or write.
     async fn execute(&self, statement: &str) -> Result<(), Failure> {
-        let work = async {
-            self.connection.execute(&Query::unnamed(sql::YIELD, &[]), &[]).await?;
-            self.connection.execute(&Query::unnamed(statement, &[]), &[]).await
-        };
-        self.connection.transaction(work).await.map_err(|failure| failure.of(statement))?;
+        let executed = self.connection.transaction(self.alter(statement)).await;
+        executed.map_err(|failure| failure.of(statement))?;
         log::info!("executed {statement}");
         Ok(())
+    }
+
+    /// A migration may have changed a table since it was examined, above all while the statement
+    /// waits for its lock. So the publication is repaired again before the commit.
+    async fn add(&self, statement: &str) -> Result<(), Failure> {
+        let work = async {
+            self.alter(statement).await?;
+            let repairs = self.repairs(&[]).await?;
+            for repair in &repairs {
+                self.alter(repair).await?;
+            }
+            Ok(repairs)
+        };
+        let executed = self.connection.read_committed(work).await;
+        let repairs = executed.map_err(|failure| failure.of(statement))?;
+        log::info!("executed {statement}");
+        for repair in repairs {
+            log::info!("executed {repair}");
+        }
+        Ok(())
+    }
+
+    /// Call it in a transaction. The locks of these statements block no read or write.
+    async fn alter(&self, statement: &str) -> Result<(), Failure> {
+        self.connection.execute(&Query::unnamed(sql::YIELD, &[]), &[]).await?;
+        self.connection.execute(&Query::unnamed(statement, &[]), &[]).await.map(drop)
     }
 }
 

@@ -215,3 +215,20 @@ fn a_load_does_not_cancel_a_serializable_transaction() {
     program.execute("COMMIT").unwrap();
     setup.wait_for_value("items:1", &item(1, 1));
 }
+
+#[test]
+fn a_table_that_loses_its_key_while_the_sidecar_waits_for_it_is_not_published() {
+    let database = require!(Postgresql::start_logical(), "PostgreSQL");
+    database.query(&format!(
+        "{ITEMS} ALTER DATABASE postgres SET deadlock_timeout = '1min';
+         ALTER DATABASE postgres SET default_transaction_isolation = 'repeatable read'"
+    ));
+    let migration = Program::connect(&database.url()).unwrap();
+    migration.execute("BEGIN; ANALYZE items").unwrap();
+    let file = without_node("lost-key", &database.url(), &sections(&["items"]));
+    let mut sidecar = file.spawn(&["--create-tables"]);
+    wait_for_rows(&database, "SELECT count(*) FROM pg_locks WHERE NOT granted", "1");
+    migration.execute("ALTER TABLE items DROP CONSTRAINT items_pkey; COMMIT").unwrap();
+    sidecar.wait();
+    assert!(is_writable(&database, "items"), "{}", sidecar.log());
+}
