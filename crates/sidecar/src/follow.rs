@@ -84,6 +84,7 @@ impl Follower {
                     backoff.reset();
                 }
             }
+            self.slot.cancel(config).await;
             sleep(backoff.delay()).await;
         }
     }
@@ -95,9 +96,7 @@ impl Follower {
 
     /// Leaves no slot behind. Call it after [`Self::run`] was dropped.
     pub async fn stop(&self, config: &Config) {
-        if let Err(failure) = self.slot.cancel(config).await {
-            log::warn!("cannot cancel the creation of the slot: {failure}");
-        }
+        self.slot.cancel(config).await;
     }
 }
 

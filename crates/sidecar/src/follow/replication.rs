@@ -26,6 +26,10 @@ const LIMITS: [(&str, &str); 3] = [
     ("wal_sender_timeout", "10s"),
     ("statement_timeout", "0"),
 ];
+/// Makes the server look for a lost client during a command, from the next statement until the end
+/// of the transaction. It returns no row on version 13.
+const WATCH_CLIENT: &str = "SELECT set_config(name, '1s', true) FROM pg_settings
+    WHERE name = 'client_connection_check_interval'";
 
 /// Dropping it closes the connection, and so removes its temporary slot.
 pub struct Replication {
@@ -60,15 +64,17 @@ impl Replication {
     /// Creates a temporary slot, and starts its stream. Fails with [`Kind::Locked`] if it waits for
     /// one transaction for longer than `wait_max`.
     ///
-    /// The server does not notice a lost client during that wait. Afterwards, version 13 limits the
-    /// idle time only within a transaction, so the commit and the start are sent together.
+    /// Version 13 does not notice a lost client during that wait. Afterwards, it limits the idle
+    /// time only within a transaction, so the commit and the start are sent together.
     pub async fn start(
         &mut self,
         slot: &str,
         publication: &str,
         wait_max: Duration,
     ) -> Result<(), Failure> {
-        self.execute(&format!("BEGIN; SET LOCAL lock_timeout = {}", wait_max.as_millis())).await?;
+        let watch = if self.can_watch_client().await? { WATCH_CLIENT } else { "" };
+        let millis = wait_max.as_millis();
+        self.execute(&format!("BEGIN; {watch}; SET LOCAL lock_timeout = {millis}")).await?;
         let kind = "TEMPORARY LOGICAL pgoutput NOEXPORT_SNAPSHOT";
         self.execute(&format!("CREATE_REPLICATION_SLOT \"{slot}\" {kind}")).await?;
         let options = format!("proto_version '1', publication_names '\"{publication}\"'");
@@ -80,6 +86,17 @@ impl Replication {
         self.socket.flush().await?;
         while !self.read().await?.is_copy_both_response() {}
         Ok(())
+    }
+
+    /// Whether the server accepts [`WATCH_CLIENT`]. On some systems, such as Windows, it does not.
+    async fn can_watch_client(&mut self) -> Result<bool, Failure> {
+        match self.execute(WATCH_CLIENT).await {
+            Err(failure) if failure.sqlstate() == Some("22023") => {
+                while !self.read().await?.is_ready_for_query() {}
+                Ok(false)
+            }
+            row => Ok(!row?.is_empty()),
+        }
     }
 
     /// Executes a command, and returns its last row as the server has encoded it.

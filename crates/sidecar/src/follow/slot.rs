@@ -4,14 +4,14 @@
 //! that lets one sidecar stream.
 //!
 //! A new slot waits for the transactions that are writing. It retains WAL meanwhile, and the server
-//! would not notice that the sidecar is gone. So the sidecar first waits for them without a slot.
-//! The slot's own wait, for those that have begun since, has a limit and is cancelled at a stop.
+//! may not notice that the sidecar is gone. So the sidecar first waits for them without a slot.
+//! The slot's own wait, for those that have begun since, has a limit and is cancelled when the
+//! sidecar gives it up.
 
-use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
 
@@ -38,8 +38,14 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 /// This sidecar's claim to the slot.
 #[derive(Default)]
 pub struct Slot {
-    /// The server process that is creating it.
-    creator: Cell<Option<i32>>,
+    creation: Mutex<Option<Creation>>,
+}
+
+/// A connection whose command to create the slot has not ended.
+struct Creation {
+    source: Source,
+    /// The id of the server's process. The open connection keeps that from being used again.
+    process: i32,
 }
 
 impl Slot {
@@ -64,7 +70,6 @@ impl Slot {
                 created = self.create(config, server, source, wait_max) => created,
                 Err(failure) = report_wait(config, server, status) => Err(failure),
             };
-            self.creator.set(None);
             match created {
                 Ok(Some(started)) => return Ok(started),
                 Ok(None) => {}
@@ -98,20 +103,32 @@ impl Slot {
         for (prefix, _) in config.followed() {
             tables.push(Table::before_stream(prefix, server, config).await?);
         }
-        self.creator.set(Some(within(LIMITS.reply(), source.replication.process()).await?));
+        let process = within(LIMITS.reply(), source.replication.process()).await?;
+        let mut creation = self.creation.lock().await;
+        let replication = &mut creation.insert(Creation { source, process }).source.replication;
         let following = &config.following;
-        source.replication.start(&following.slot, &following.publication, wait_max).await?;
-        Ok(Some((source, tables)))
+        let started = replication.start(&following.slot, &following.publication, wait_max).await;
+        let source = creation.take().expect("it is locked").source;
+        started.map(|()| Some((source, tables)))
     }
 
-    /// Ends a creation that was in progress when [`Self::acquire`] was dropped.
-    pub async fn cancel(&self, config: &Config) -> Result<(), Failure> {
-        let Some(creator) = self.creator.take() else { return Ok(()) };
-        let connection = Connection::open(config.replication_database(), LIMITS).await?;
-        let query = Query::unnamed(sql::CANCEL, &[Type::TEXT, Type::INT4]);
-        let slot = &config.following.slot;
-        connection.limited(connection.execute(&query, &[slot, &creator])).await.map(drop)
+    /// Ends a creation that was in progress when [`Self::acquire`] failed or was dropped.
+    pub async fn cancel(&self, config: &Config) {
+        let mut creation = self.creation.lock().await;
+        if let Some(Creation { process, .. }) = *creation
+            && let Err(failure) = cancel_process(config, process).await
+        {
+            log::warn!("cannot cancel the creation of the slot: {failure}");
+        }
+        *creation = None;
     }
+}
+
+async fn cancel_process(config: &Config, process: i32) -> Result<(), Failure> {
+    let connection = Connection::open(config.replication_database(), LIMITS).await?;
+    let query = Query::unnamed(sql::CANCEL, &[Type::TEXT, Type::INT4]);
+    let slot = &config.following.slot;
+    connection.limited(connection.execute(&query, &[slot, &process])).await.map(drop)
 }
 
 async fn stand_by(config: &Config, server: &Server) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! The mode `follow`: a slot that is being created goes with its sidecar.
 
+use ringlane_harness::postgresql::Postgresql;
 use ringlane_harness::{require, wait_for};
 
 use crate::followed::{Followed, ITEMS, PATIENT, Program};
@@ -9,7 +10,17 @@ const SLOTS: &str = "SELECT count(*) FROM pg_replication_slots";
 
 /// Returns a sidecar whose new slot waits for the transaction of the program.
 fn start_creating(name: &str) -> Result<(Followed, Program), String> {
-    let mut setup = Followed::start(name, ITEMS, PATIENT, &["items"])?;
+    start_creating_on(Postgresql::start_logical, name)
+}
+
+fn start_creating_on(
+    start: fn() -> Result<Postgresql, String>,
+    name: &str,
+) -> Result<(Followed, Program), String> {
+    let database = start()?;
+    database.query(ITEMS);
+    let url = database.url();
+    let mut setup = Followed::on(database, &url, name, PATIENT, &["items"]);
     setup.sidecar.signal("TERM");
     setup.sidecar.wait();
     wait_for_rows(&setup, SLOTS, "0");
@@ -33,6 +44,27 @@ fn a_stop_cancels_the_creation() {
     assert!(setup.sidecar.wait().success());
     wait_for_rows(&setup, SLOTS, "0");
     wait_for("the cancellation", || setup.database.log().contains("due to user request"));
+}
+
+#[test]
+fn a_creation_that_the_sidecar_gives_up_is_cancelled() {
+    let (setup, _open) = require!(start_creating("slot-given-up"), "PostgreSQL");
+    setup.query(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+         WHERE application_name = 'ringlane-store' AND backend_type = 'client backend'",
+    );
+    wait_for_rows(&setup, SLOTS, "0");
+    assert!(!setup.database.log().contains("lock timeout"));
+    wait_for("the cancellation", || setup.database.log().contains("due to user request"));
+}
+
+#[test]
+fn the_server_notices_a_sidecar_that_is_killed_during_the_creation() {
+    let started = start_creating_on(Postgresql::start_logical_18, "slot-noticed");
+    let (setup, _open) = require!(started, "PostgreSQL 18");
+    setup.sidecar.signal("KILL");
+    wait_for_rows(&setup, SLOTS, "0");
+    assert!(!setup.database.log().contains("lock timeout"));
 }
 
 #[test]
