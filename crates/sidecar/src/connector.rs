@@ -140,6 +140,11 @@ impl Connector {
         self.hosts[0].config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT)
     }
 
+    /// Whether a former primary among several hosts would still fit once it is read-only.
+    pub fn may_keep_former_primary(&self) -> bool {
+        self.hosts.len() > 1 && !matches!(self.role, Role::ReadWrite)
+    }
+
     pub fn endpoint(&self, route: Route) -> Endpoint {
         let mut config = self.hosts[route.host].config.clone();
         config.ssl_mode(route.mode);

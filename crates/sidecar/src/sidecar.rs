@@ -97,6 +97,12 @@ async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<Vec<St
             log::warn!("{defect}");
         }
         if config.follows_changes() {
+            if config.database.may_keep_former_primary() {
+                warn_rarely!(
+                    "database has several hosts: add target_session_attrs=read-write, or the old \
+                     rows of a former primary can be served without an alert"
+                );
+            }
             match follow::check_loads(config).await {
                 // The other prefixes need their sidecar.
                 Err(defect) if purpose == Purpose::Serve && defect.kind == Kind::Setup => {

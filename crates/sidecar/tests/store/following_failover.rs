@@ -36,6 +36,22 @@ fn a_silent_host_is_passed_over_and_a_former_primary_is_left() {
 }
 
 #[test]
+fn several_hosts_without_read_write_cause_a_warning() {
+    let database = require!(Postgresql::start_logical(), "PostgreSQL");
+    database.query(ITEMS);
+    let port = database.query("SHOW port");
+    let url = failover_url(&[port.clone(), port]);
+    for role in ["any", "primary", "read-write"] {
+        let url = url.replace("read-write", role);
+        // Publishing needs no node.
+        let file = File::new("roles", "127.0.0.1", &url, &sections(&["items"]));
+        let mut sidecar = file.spawn(&["--create-tables"]);
+        assert!(sidecar.wait().success());
+        assert_eq!(sidecar.log().contains("former primary"), role != "read-write", "{role}");
+    }
+}
+
+#[test]
 #[ignore = "takes long: .ci/run postgresql"]
 fn a_node_that_is_cut_off_cannot_confirm_for_the_others() {
     let Some(network) = Network::of(3) else { return };
