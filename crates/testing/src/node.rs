@@ -272,13 +272,8 @@ impl TestNode {
             Some((core, transaction)) => {
                 let engine = &mut engines[core as usize];
                 engine.accept(transaction);
-                engine.advance_transactions(
-                    NOW,
-                    &mut { Budget::UNLIMITED },
-                    |core, transaction| {
-                        transactions.push_back((core, transaction));
-                    },
-                );
+                let mut pass_on = |core, transaction| transactions.push_back((core, transaction));
+                while engine.advance_transactions(NOW, &mut { Budget::UNLIMITED }, &mut pass_on) {}
             }
         }
     }

@@ -112,7 +112,7 @@ fn a_reply_beyond_the_item_size_is_left_to_a_planned_transaction() {
     let node = &mut node();
     inline(node, &format!("HSET h f {}", "x".repeat(30_000)));
     let reply = planned(node, &format!("MULTI; INCR n; HMGET h{}; EXEC", " f".repeat(10)));
-    assert!(reply.starts_with("*2 :1 *10 ") && reply.len() > 300_000);
+    assert!(reply.starts_with("*2 :1 *10 ") && reply.len() > 300_000, "{reply:.200}");
 }
 
 #[test]
