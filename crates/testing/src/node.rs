@@ -365,7 +365,9 @@ impl TestNode {
         self.engines.iter().for_each(|engine| engine.shard().check_invariants());
     }
 
-    fn position(&self) -> (usize, usize, usize) {
-        (self.pending.len(), self.out.bytes.len(), self.in_transit.messages.len())
+    /// Changes with any progress, even that of a request without a reply.
+    fn position(&self) -> [usize; 4] {
+        let requests = self.session.pipeline.len();
+        [self.pending.len(), requests, self.out.bytes.len(), self.in_transit.messages.len()]
     }
 }

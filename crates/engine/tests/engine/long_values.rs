@@ -75,6 +75,15 @@ proptest! {
 }
 
 #[test]
+fn input_goes_on_behind_a_deferred_write_without_a_reply() {
+    let mut node = TestNode::new(settings());
+    let lines =
+        [("SET K B", 1), ("SET K A GET", 1), ("CLIENT REPLY SKIP", 0), ("SET K A", 0), ("PING", 0)];
+    node.talk(&lines.map(|(line, core)| command(line, core)).concat(), &[1, 900], &[0]);
+    assert!(reported(&node).ends_with(r"bb\r\n+PONG\r\n"));
+}
+
+#[test]
 fn a_value_with_a_ttl_behind_it_is_received_into_its_item() {
     let mut node = TestNode::new(settings());
     let input = command("SET K B EX 100", 0);
