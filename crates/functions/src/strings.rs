@@ -245,8 +245,10 @@ pub(super) fn incr_by(
         Some(item) => text(item).and_then(integer).ok_or(NOT_AN_INTEGER)?,
     };
     let number = number.checked_add(delta).ok_or("ERR increment or decrement would overflow")?;
+    let start = reply.0.len();
     reply.integer(number);
-    new.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    // The reply has the digits between its type and its line break.
+    new.extend_from_slice(&reply.0[start + 1..reply.0.len() - 2]);
     // A counter's length rarely changes, so it is usually overwritten in place.
     let has_same_length = item.is_some_and(|item| item.value.len() == new.len());
     Ok(if has_same_length { Change::Overwrite { at: 0 } } else { kept(item, context) })

@@ -130,6 +130,7 @@ impl Versions {
     }
 
     /// An item as a record; `None` if it is flushed or may be dropped.
+    #[inline(always)]
     fn stored_record<'i>(
         &self,
         head: &Head,

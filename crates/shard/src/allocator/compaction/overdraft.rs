@@ -105,15 +105,15 @@ impl Allocator {
         keys: &mut Keyspace<'_>,
         step: impl FnOnce(&mut Self, &mut Keyspace<'_>) -> bool,
     ) -> bool {
-        if self.compaction.growth_limit.is_none() {
-            return step(self, keys);
-        } else if !self.may_grow_by(1, keys.items) {
+        if !self.may_grow_by(1, keys.items) {
             self.put_write_off();
             return false;
         }
-        let before = gross_bytes(keys.items);
+        let before = self.compaction.growth_limit.map(|_| gross_bytes(keys.items));
         let has_advanced = step(self, keys);
-        self.compaction.bytes_before_write -= (before - gross_bytes(keys.items)).max(0);
+        if let Some(before) = before {
+            self.compaction.bytes_before_write -= (before - gross_bytes(keys.items)).max(0);
+        }
         has_advanced
     }
 
