@@ -93,12 +93,14 @@ impl<'b> Call<'b> {
     }
 
     /// Whether the reply may contain any number of a collection's elements.
+    #[inline]
     pub fn has_many_elements(&self) -> bool {
         self.function.is(MANY | PARTS)
             || (self.function.is(COUNTED) && !self.arguments.0.is_empty())
     }
 
     /// Whether the call names more elements than can be handled without yielding.
+    #[inline]
     pub fn has_many_arguments(&self) -> bool {
         const FEW: usize = 256;
         self.arguments.0.len() > FEW * b"$0\r\n\r\n".len() && { self.arguments }.nth(FEW).is_some()
@@ -149,6 +151,7 @@ macro_rules! functions {
             }
 
             /// Whether the command has any of these flags.
+            #[inline]
             const fn is(self, any: u8) -> bool {
                 let extent = match self {
                     $(Self::$variant => 0 $(| $extent)?,)*
@@ -157,6 +160,7 @@ macro_rules! functions {
             }
 
             /// How the command accesses its key.
+            #[inline]
             pub const fn access(self) -> Access {
                 match self {
                     $(Self::$variant => Access::$access,)*

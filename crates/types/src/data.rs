@@ -105,13 +105,21 @@ impl<'s> Iterator for EncodedResp<'s> {
     type Item = DataItem<'s>;
 
     fn next(&mut self) -> Option<DataItem<'s>> {
+        if let [b':', digit @ b'0'..=b'9', b'\r', b'\n', rest @ ..] = self.0 {
+            self.0 = rest;
+            return Some(DataItem::Integer((digit - b'0').into()));
+        }
+        let mut strings = Arguments(self.0);
+        if let Some(bytes) = strings.next() {
+            self.0 = strings.0;
+            return Some(DataItem::Bytes(bytes));
+        }
         let (&kind, rest) = self.0.split_first()?;
         // Lines are too short for `memchr` to pay.
         let end = rest.iter().position(|&byte| byte == b'\r')?;
         let (line, after) = (&rest[..end], rest.get(end + 2..)?);
         let number = || crate::call::integer(line);
         let count = || number().and_then(|count| usize::try_from(count).ok());
-        let mut after = after;
         let item = match kind {
             b'_' => DataItem::Null,
             b':' => DataItem::Integer(number()?),
@@ -122,11 +130,6 @@ impl<'s> Iterator for EncodedResp<'s> {
             b'*' => DataItem::List(count()?),
             b'%' => DataItem::Map(count()?),
             b'~' => DataItem::Set(count()?),
-            b'$' => {
-                let bytes = after.get(..count()?)?;
-                after = after.get(bytes.len() + 2..)?;
-                DataItem::Bytes(bytes)
-            }
             _ => return None,
         };
         self.0 = after;
@@ -147,11 +150,7 @@ impl DataWriter<'_> {
     /// A whole number.
     #[inline(always)]
     pub fn integer(&mut self, number: i64) {
-        match number {
-            // Fast path: most integer replies are 0 or 1.
-            0..10 => self.0.extend_from_slice(&[b':', b'0' + number as u8, b'\r', b'\n']),
-            _ => self.line(b':', itoa::Buffer::new().format(number).as_bytes()),
-        }
+        self.number(b':', number);
     }
 
     /// Writes a floating-point number, given as text.
@@ -177,20 +176,7 @@ impl DataWriter<'_> {
     /// A byte string.
     #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
-        // Fast path: most strings are short, and a reply may have hundreds.
-        match bytes.len() as u8 {
-            _ if bytes.len() >= 100 => self.begin_bytes(bytes.len()),
-            length @ ..10 => self.0.extend_from_slice(&[b'$', b'0' + length, b'\r', b'\n']),
-            length => {
-                self.0.extend_from_slice(&[
-                    b'$',
-                    b'0' + length / 10,
-                    b'0' + length % 10,
-                    b'\r',
-                    b'\n',
-                ]);
-            }
-        }
+        self.begin_bytes(bytes.len());
         self.0.extend_from_slice(bytes);
         self.0.extend_from_slice(b"\r\n");
     }
@@ -203,29 +189,48 @@ impl DataWriter<'_> {
     }
 
     /// Writes the header of a string of `length` bytes. The caller appends the bytes and `\r\n`.
+    #[inline]
     pub fn begin_bytes(&mut self, length: usize) {
-        self.line(b'$', itoa::Buffer::new().format(length).as_bytes());
+        self.number(b'$', length as i64);
     }
 
     /// A list of the next `count` items.
     pub fn list(&mut self, count: usize) {
-        self.line(b'*', itoa::Buffer::new().format(count).as_bytes());
+        self.number(b'*', count as i64);
     }
 
     /// A map of the next `count` pairs of items.
     pub fn map(&mut self, count: usize) {
-        self.line(b'%', itoa::Buffer::new().format(count).as_bytes());
+        self.number(b'%', count as i64);
     }
 
     /// A set of the next `count` items.
     pub fn set(&mut self, count: usize) {
-        self.line(b'~', itoa::Buffer::new().format(count).as_bytes());
+        self.number(b'~', count as i64);
     }
 
     /// Makes what has been written a [part](EncodedResp::part).
     pub fn make_part(&mut self, next: Option<u64>) {
         let next = next.map(|number| NextPart { number, holder: None });
         self.0.splice(..0, [b'@'].into_iter().chain(NextPart::written(next)));
+    }
+
+    /// Writes a line with a number. Most are lengths or counts of one or two digits.
+    #[inline(always)]
+    fn number(&mut self, kind: u8, number: i64) {
+        let low = number as u8;
+        match number {
+            0..10 => self.0.extend_from_slice(&[kind, b'0' + low, b'\r', b'\n']),
+            10..100 => {
+                self.0.extend_from_slice(&[kind, b'0' + low / 10, b'0' + low % 10, b'\r', b'\n']);
+            }
+            _ => self.any_number(kind, number),
+        }
+    }
+
+    #[inline(never)]
+    fn any_number(&mut self, kind: u8, number: i64) {
+        self.line(kind, itoa::Buffer::new().format(number).as_bytes());
     }
 
     #[inline]
@@ -241,21 +246,29 @@ impl DataWriter<'_> {
 /// from `key`. `None` if there was no element.
 pub fn popped(key: &[u8], data: EncodedResp<'_>) -> Option<Vec<u8>> {
     let mut reply = Vec::new();
-    let mut writer = DataWriter(&mut reply);
+    write_popped(key, data, &mut reply).then_some(reply)
+}
+
+/// Like [`popped`], into `reply`. Returns false, and writes nothing, if there was no element.
+pub fn write_popped(key: &[u8], data: EncodedResp<'_>, reply: &mut Vec<u8>) -> bool {
+    let mut writer = DataWriter(reply);
     let mut rest = data;
-    match rest.next()? {
-        DataItem::Null | DataItem::List(0) => return None,
-        DataItem::Error(_) => return Some(data.0.to_vec()),
+    match rest.next() {
+        None | Some(DataItem::Null | DataItem::List(0)) => return false,
+        Some(DataItem::Error(_)) => rest = data,
         // A member and its score.
-        DataItem::List(_) => writer.list(3),
-        _ => {
+        Some(DataItem::List(_)) => {
+            writer.list(3);
+            writer.bytes(key);
+        }
+        Some(_) => {
             writer.list(2);
+            writer.bytes(key);
             rest = data;
         }
     }
-    writer.bytes(key);
     reply.extend_from_slice(rest.0);
-    Some(reply)
+    true
 }
 
 #[cfg(test)]
