@@ -2,6 +2,7 @@
 //! length.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use ringlane_types::time::Instant;
 
@@ -55,19 +56,62 @@ impl Layout {
     #[inline(always)]
     pub(crate) fn element_bytes(self, bytes: &[u8]) -> usize {
         match self {
-            Self::Listed => {
-                let end = string(bytes).1;
-                end + if end < LONG as usize { 1 } else { 5 }
-            }
-            Self::Member => string(bytes).1,
-            Self::Field => {
-                let end = string(bytes).1;
-                end + string(&bytes[end..]).1
-            }
-            Self::Ranked => SCORE_BYTES + string(&bytes[SCORE_BYTES..]).1,
-            Self::Scored => string(bytes).1 + SCORE_BYTES,
             Self::Integer(width) => width.into(),
+            _ => self.end_after(self.name_start() + string(&bytes[self.name_start()..]).1, bytes),
         }
+    }
+
+    /// The offset of an element's first string, which is its name.
+    #[inline(always)]
+    fn name_start(self) -> usize {
+        if self == Self::Ranked { SCORE_BYTES } else { 0 }
+    }
+
+    /// Length of the element with which `bytes` begin, and whose first string ends at `end`.
+    #[inline(always)]
+    fn end_after(self, end: usize, bytes: &[u8]) -> usize {
+        end + match self {
+            Self::Listed if end < LONG as usize => 1,
+            Self::Listed => 5,
+            Self::Field => string(&bytes[end..]).1,
+            Self::Scored => SCORE_BYTES,
+            Self::Member | Self::Ranked | Self::Integer(_) => 0,
+        }
+    }
+
+    /// Finds the element called `name` among those that make up `bytes`.
+    #[inline(always)]
+    pub(crate) fn search(self, bytes: &[u8], name: &[u8]) -> Option<Range<usize>> {
+        let start = self.name_start();
+        let at = match *name {
+            _ if name.len() >= LONG as usize || name.is_empty() => {
+                self.pass(bytes, |_, element| text(&element[start..]) != name).1
+            }
+            [.., a, b, c, d] => self.search_by_end(bytes, name, [a, b, c, d]),
+            [a, b, c] => self.search_by_end(bytes, name, [3, a, b, c]),
+            _ => self.search_by_end(bytes, name, [name[name.len() - 1]]),
+        };
+        (at < bytes.len()).then(|| at..at + self.element_bytes(&bytes[at..]))
+    }
+
+    /// The offset of the element called `name`, or else the length of `bytes`. Names often share a
+    /// prefix, so the `last` bytes of the stored string are compared first.
+    #[inline(always)]
+    fn search_by_end<const N: usize>(self, bytes: &[u8], name: &[u8], last: [u8; N]) -> usize {
+        let start = self.name_start();
+        let end = start + 1 + name.len();
+        let mut rest = bytes;
+        while let Some(front) = rest.get(..end) {
+            if usize::from(front[start]) != name.len() {
+                rest = &rest[self.element_bytes(rest)..];
+            } else if front.last_chunk() == Some(&last) && front[start + 1..] == *name {
+                return bytes.len() - rest.len();
+            } else {
+                // Ids often have equal lengths, so the CPU need not wait for a length to find the next.
+                rest = &rest[self.end_after(end, rest)..];
+            }
+        }
+        bytes.len()
     }
 
     /// Skips leading elements while `passes`, which gets each element's index and the bytes from
@@ -285,6 +329,30 @@ mod tests {
             push_listed(&mut list, &vec![7; length]);
             assert_eq!(Layout::Listed.element_bytes(&list[1..]), list.len() - 1);
             assert_eq!(listed_before(&list, list.len()), 1);
+        }
+    }
+
+    #[test]
+    fn a_search_finds_whole_names_of_every_length() {
+        let names = [0, 1, 2, 3, 4, 5, 253, 254, 300].map(|length| vec![3; length]);
+        for layout in [Layout::Member, Layout::Field, Layout::Ranked, Layout::Scored] {
+            let mut bytes = Vec::new();
+            let mut places = Vec::new();
+            for name in &names {
+                assert_eq!(layout.search(&bytes, name), None);
+                let start = bytes.len();
+                bytes.resize(start + layout.name_start(), 3);
+                push_string(&mut bytes, name);
+                match layout {
+                    Layout::Field => push_string(&mut bytes, &[3; 6]),
+                    Layout::Scored => bytes.extend([3; SCORE_BYTES]),
+                    _ => {}
+                }
+                places.push(Some(start..bytes.len()));
+            }
+            assert_eq!(Vec::from_iter(names.iter().map(|it| layout.search(&bytes, it))), places);
+            assert_eq!(layout.search(&bytes, &[3; 6]), None);
+            assert_eq!(layout.search(&bytes, &[4, 3, 3, 3, 3]), None);
         }
     }
 

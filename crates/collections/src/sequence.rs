@@ -11,7 +11,7 @@ use ringlane_types::PackedForm;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{Block, Blocks, Place};
-use crate::layout::{COUNT_BYTES, Layout, are_equal, deadline, listed_before, text};
+use crate::layout::{COUNT_BYTES, Layout, deadline, listed_before, text};
 use crate::memory::{Memory, NoMemory};
 use fixed_width::Even;
 
@@ -63,13 +63,6 @@ pub(crate) struct Sequence {
     pub(crate) is_timed: bool,
     /// Whether the packed form may be sent to another node.
     pub(crate) is_replicated: bool,
-}
-
-/// Returns the offset and length of the element called `name`.
-#[inline(always)]
-fn position(layout: Layout, bytes: &[u8], name: &[u8]) -> Option<(usize, usize)> {
-    let (_, at) = layout.pass(bytes, |_, element| !are_equal(text(element), name));
-    (at < bytes.len()).then(|| (at, layout.element_bytes(&bytes[at..])))
 }
 
 /// The lower bits of a hash, which a scan's position leaves out.
@@ -491,19 +484,23 @@ impl Sequence {
         Ok(())
     }
 
-    /// The element that begins with the string `name`.
+    /// The element called `name`. A score-ordered sequence must be packed.
     pub(crate) fn find(&self, name: &[u8], seed: u64, memory: &impl Memory) -> Option<Found> {
         let place =
             if self.is_packed() { Place::default() } else { self.hashed_place(hash(name, seed)) };
         let bytes = self.elements(place, memory);
-        memory.prefetch(bytes);
+        if !self.is_packed() {
+            memory.prefetch(bytes);
+        }
         // Specialize the loop for each layout.
-        let (at, bytes) = match self.layout {
+        let Range { start: at, end } = match self.layout {
             Layout::Integer(width) => return self.find_integer(name, width.into()),
-            Layout::Member => position(Layout::Member, bytes, name),
-            Layout::Field => position(Layout::Field, bytes, name),
-            _ => position(Layout::Scored, bytes, name),
+            Layout::Member => Layout::Member.search(bytes, name),
+            Layout::Field => Layout::Field.search(bytes, name),
+            Layout::Ranked => Layout::Ranked.search(bytes, name),
+            _ => Layout::Scored.search(bytes, name),
         }?;
+        let bytes = end - at;
         Some(Found { cursor: Cursor { place, at }, bytes })
     }
 

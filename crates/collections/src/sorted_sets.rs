@@ -74,8 +74,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     fn find_member(&self, name: &[u8]) -> Option<(f64, Option<Found>)> {
         let (set, scores) = (&self.collection.elements, &self.collection.scores);
         if set.is_packed() {
-            let found = set.packed_elements().find(|element| are_equal(member(element), name));
-            return found.map(|element| (score(element), None));
+            let found = set.find(name, self.context.seed, self.memory)?;
+            return Some((score(set.get(&found, self.memory)), None));
         }
         if !self.collection.has_name_index() {
             let mut found = None;

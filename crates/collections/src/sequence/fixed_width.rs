@@ -121,7 +121,7 @@ impl Even {
 
 /// Copies at least `bytes` bytes: a fixed-size copy needs no call and no loop.
 #[inline]
-pub(crate) fn copy(from: &[u8], to: &mut [u8], bytes: usize) {
+fn copy(from: &[u8], to: &mut [u8], bytes: usize) {
     match from.first_chunk::<STEP>() {
         Some(step) => to[..STEP].copy_from_slice(step),
         None => to[..bytes].copy_from_slice(&from[..bytes]),

@@ -12,11 +12,13 @@
 
 use ringlane_types::PackedForm;
 
-use super::fixed_width::{Even, STEP, copy};
-use crate::layout::{COUNT_BYTES, Layout, SCORE_BYTES, WIDE_PACKED_BYTES_MAX, member, score};
+use super::fixed_width::{Even, STEP};
+use crate::layout::{COUNT_BYTES, SCORE_BYTES, WIDE_PACKED_BYTES_MAX, member, score};
 
 /// Longest member whose prefix is a single byte.
 const PREFIXED_BYTES_MAX: usize = 253;
+/// The score and the prefix of such a member in the plain form.
+const HEAD_BYTES: usize = SCORE_BYTES + 1;
 
 /// Chooses the widths for the elements of `plain`. `None` if they would save nothing.
 fn widths_of(elements: &[u8]) -> Option<Even> {
@@ -24,9 +26,10 @@ fn widths_of(elements: &[u8]) -> Option<Even> {
     let mut magnitudes = 0;
     let mut are_whole = true;
     let mut are_even = (1..=STEP).contains(&length);
-    for element in Layout::Ranked.elements(elements) {
-        let score = score(element);
-        let bytes = element.len() - SCORE_BYTES - 1;
+    let mut rest = elements;
+    while let Some((head, tail)) = rest.split_first_chunk::<HEAD_BYTES>() {
+        let score = score(head);
+        let bytes = usize::from(head[SCORE_BYTES]);
         let whole = score as i64;
         // The comparison of bits keeps a negative zero.
         are_whole &= (whole as f64).to_bits() == score.to_bits();
@@ -35,6 +38,7 @@ fn widths_of(elements: &[u8]) -> Option<Even> {
         if bytes > PREFIXED_BYTES_MAX {
             return None;
         }
+        rest = &tail[bytes..];
     }
     let needed = (i64::BITS - magnitudes.leading_zeros()) as usize / 8 + 1;
     let second = if are_whole { needed.min(SCORE_BYTES) } else { SCORE_BYTES };
@@ -48,28 +52,33 @@ pub(crate) fn compact(plain: &[u8], packed: &mut Vec<u8>) -> bool {
     let Some(widths) = Some(elements).filter(|it| !it.is_empty()).and_then(widths_of) else {
         return false;
     };
-    packed.resize(plain.len() + STEP, 0);
-    packed[..COUNT_BYTES].copy_from_slice(&widths.header());
-    let mut from = 0;
-    let mut to = COUNT_BYTES;
-    while from < elements.len() {
-        let score = score(&elements[from..]);
-        let bits = if widths.second == SCORE_BYTES { score.to_bits() } else { score as i64 as u64 };
-        packed[to..to + SCORE_BYTES].copy_from_slice(&bits.to_le_bytes());
-        from += SCORE_BYTES;
-        to += widths.second;
-        let end = from + 1 + usize::from(elements[from]);
-        if widths.first > 0 {
-            copy(&elements[from + 1..], &mut packed[to..], widths.first);
-            to += widths.first;
-        } else {
-            packed[to..to + end - from].copy_from_slice(&elements[from..end]);
-            to += end - from;
+    let Even { first, second } = widths;
+    packed.clear();
+    packed.extend_from_slice(&widths.header());
+    let mut rest = elements;
+    while let Some((head, tail)) = rest.split_first_chunk::<HEAD_BYTES>() {
+        let score = score(head);
+        let bits = if second == SCORE_BYTES { score.to_bits() } else { score as i64 as u64 };
+        let length = head[SCORE_BYTES];
+        append::<SCORE_BYTES>(packed, &bits.to_le_bytes(), second);
+        if first == 0 {
+            packed.push(length);
         }
-        from = end;
+        append::<STEP>(packed, tail, length.into());
+        rest = &tail[length.into()..];
     }
-    packed.truncate(to);
     true
+}
+
+/// Appends the first `bytes` of `from`. Up to `N` of them take one copy of a fixed size, which needs no call.
+#[inline(always)]
+fn append<const N: usize>(to: &mut Vec<u8>, from: &[u8], bytes: usize) {
+    let end = to.len() + bytes;
+    match from.first_chunk::<N>() {
+        Some(chunk) if bytes <= N => to.extend_from_slice(chunk),
+        _ => to.extend_from_slice(&from[..bytes]),
+    }
+    to.truncate(end);
 }
 
 /// Writes the plain form of `packed`. `None` if it is malformed.
@@ -82,13 +91,19 @@ pub(crate) fn expand(packed: &[u8], plain: &mut Vec<u8>) -> Option<()> {
     plain.clear();
     plain.extend_from_slice(&[0; COUNT_BYTES]);
     while !rest.is_empty() {
-        let bits = rest.split_off(..second)?.iter().rfold(0, |sum, it| sum << 8 | u64::from(*it));
+        let bits = match rest.first_chunk() {
+            Some(word) => u64::from_le_bytes(*word),
+            None => rest.iter().rfold(0, |sum, it| sum << 8 | u64::from(*it)),
+        };
+        rest = rest.get(second..)?;
         let whole = (bits << unused_bits).cast_signed() >> unused_bits;
         let bits = if second == SCORE_BYTES { bits } else { (whole as f64).to_bits() };
         let length = if first > 0 { first as u8 } else { *rest.split_off_first()? };
         plain.extend_from_slice(&bits.to_le_bytes());
         plain.push(length);
-        plain.extend_from_slice(rest.split_off(..length.into())?);
+        let behind = rest.get(length.into()..)?;
+        append::<STEP>(plain, rest, length.into());
+        rest = behind;
         count += 1;
     }
     (plain.len() <= WIDE_PACKED_BYTES_MAX).then_some(())?;
