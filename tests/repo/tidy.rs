@@ -67,9 +67,10 @@ const IMPURE: [(&str, &str); 22] = [
 ];
 
 /// Files that may hold unsafe code: each opens its fence with `#![allow(unsafe_code)]`.
-const UNSAFE_ALLOWED: [&str; 24] = [
+const UNSAFE_ALLOWED: [&str; 25] = [
     "crates/scripts/src/lua/exit.rs",
     "crates/scripts/src/lua/fiber.rs",
+    "crates/scripts/src/lua/heap.rs",
     "crates/scripts/src/lua/meter.rs",
     "crates/scripts/src/lua/native.rs",
     "crates/scripts/src/lua/stack.rs",

@@ -75,10 +75,13 @@ fn work(lua: &mut Lua<'_>, Job { code, task }: &Job) -> Fallible {
     };
     let buffer = lua.meter.exchange.buffer.take();
     let mut words = Arguments(&buffer);
-    for (name, count) in [("KEYS", keys), ("ARGV", usize::MAX)] {
-        match function {
-            Some(_) => push_words(lua, &mut words, count)?,
-            None => lua.set_field(globals, name, |lua| push_words(lua, &mut words, count))?,
+    for (name, count) in [(kept::KEYS, keys), (kept::ARGV, usize::MAX)] {
+        if function.is_some() {
+            push_words(lua, &mut words, count)?;
+        } else {
+            lua.push_kept(name)?;
+            push_words(lua, &mut words, count)?;
+            lua.set(globals)?;
         }
     }
     lua.meter.exchange.buffer.set(buffer);
@@ -100,7 +103,12 @@ fn work(lua: &mut Lua<'_>, Job { code, task }: &Job) -> Fallible {
         Err(other) => return Err(other),
     }
     // Clears `KEYS` and `ARGV`, since the next function may run for another user.
-    ["KEYS", "ARGV"].into_iter().try_for_each(|name| lua.set_field(globals, name, Lua::push_nil))
+    for name in [kept::KEYS, kept::ARGV] {
+        lua.push_kept(name)?;
+        lua.push_nil()?;
+        lua.set(globals)?;
+    }
+    Ok(())
 }
 
 /// Pushes a list of the next `count` words.

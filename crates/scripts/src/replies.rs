@@ -104,7 +104,7 @@ impl ReplyWriter<'_> {
             Type::Table if depth == DEPTH_MAX => writer.error("ERR reached lua stack limit"),
             Type::Table => {
                 let top = lua.top();
-                if !self.tagged(lua, slot, depth + 1)? {
+                if !(lua.may_have_fields(slot) && self.tagged(lua, slot, depth + 1)?) {
                     self.list(lua, slot, depth + 1)?;
                 }
                 lua.pop(lua.top() - top);

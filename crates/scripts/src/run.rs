@@ -102,7 +102,7 @@ pub struct ScriptRun {
     pub cores: u64,
     fiber: Option<Fiber>,
     /// Scripts by digest and functions by name, as of this edition of the node's registry.
-    known: [HashMap<Box<[u8]>, Callee>; 2],
+    known: [HashMap<Box<[u8]>, Callee, ahash::RandomState>; 2],
     known_bytes: usize,
     /// The interpreter's share of the node's `interpreter_bytes`.
     reported_bytes: usize,

@@ -81,6 +81,8 @@ fn values_become_answers_and_answers_values() {
             "*3 :3 :-1 $3 165",
         ),
         ("return {err='A\\r\\nb'}", "-A  b"),
+        ("return {1, 2, ok='x'}", "+x"),
+        ("local t = {1, ok='x'} t.ok = nil t[2] = 2 return t", "*2 :1 :2"),
         (
             "return {{double=0.5}, {map={a=1}}, {set={a=1}}, {big_number='12'}}",
             "*4 ,0.5 %1 $1 a :1 ~1 $1 a (12",

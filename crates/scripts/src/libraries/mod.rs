@@ -34,6 +34,9 @@ pub(crate) mod kept {
     pub(crate) const COMPILED: i32 = 6;
     /// The functions of the library that is being loaded.
     pub(crate) const REGISTERED: i32 = 7;
+    /// The names of the globals `KEYS` and `ARGV`.
+    pub(crate) const KEYS: i32 = 8;
+    pub(crate) const ARGV: i32 = 9;
 }
 
 type Functions = &'static [(&'static str, Native)];
@@ -78,5 +81,9 @@ pub(crate) fn install(lua: &mut Lua<'_>) -> Fallible {
     lua.keep(kept::HANDLER);
     lua.push_table(0)?;
     lua.keep(kept::COMPILED);
+    for (place, name) in [(kept::KEYS, b"KEYS"), (kept::ARGV, b"ARGV")] {
+        lua.push_bytes(name)?;
+        lua.keep(place);
+    }
     Ok(())
 }

@@ -7,7 +7,6 @@
 
 #![allow(unsafe_code)]
 
-use std::alloc::{self, Layout};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr;
@@ -16,6 +15,7 @@ use std::time::Duration;
 use mlua_sys as ffi;
 
 use super::exit::Exit;
+use super::heap::Heap;
 use crate::exchange::{Event, Exchange};
 
 /// The time slice: how long a script runs before it yields the core.
@@ -34,8 +34,6 @@ const COROUTINE_INSTRUCTIONS: usize = 16;
 const LARGE_BYTES: usize = 256 << 10;
 /// The most memory that an interpreter may be given.
 const BYTES_MAX: usize = 256 << 20;
-/// The alignment that Lua's values need.
-const ALIGNMENT: usize = 8;
 
 /// The reason that a script is halted. The script cannot catch a halt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +58,7 @@ pub(crate) struct Meter {
     pub(super) main: Cell<*mut ffi::lua_State>,
     /// Set while Rust code runs. Lua must not `longjmp` through it, so no allocation is refused.
     pub(super) is_native: Cell<bool>,
+    heap: Heap,
     bytes: Cell<usize>,
     bytes_max: usize,
     halt: Cell<Option<Halt>>,
@@ -81,6 +80,7 @@ impl Meter {
             exit: Exit::new(),
             main: Cell::new(ptr::null_mut()),
             is_native: Cell::new(true),
+            heap: Heap::new(),
             bytes: Cell::new(0),
             bytes_max,
             halt: Cell::new(None),
@@ -273,22 +273,7 @@ pub(super) unsafe extern "C" fn allocate(
         // SAFETY: `OwnedState` sets `main` once the state exists, and clears it before closing.
         unsafe { set_hook(meter.main.get(), 1) };
     }
-    let layout = |bytes| Layout::from_size_align(bytes, ALIGNMENT).expect("within the limit");
-    // SAFETY: Lua passes the size with which it allocated a block, and `layout` has a fixed
-    // alignment. The arms never pass a size of zero to `alloc` or `realloc`.
-    let moved = unsafe {
-        match (block.is_null(), new) {
-            (true, 0) => return ptr::null_mut(),
-            (true, _) => alloc::alloc(layout(new)),
-            (false, 0) => {
-                alloc::dealloc(block.cast(), layout(old));
-                return ptr::null_mut();
-            }
-            (false, _) => alloc::realloc(block.cast(), layout(old), new),
-        }
-    };
-    if moved.is_null() {
-        alloc::handle_alloc_error(layout(new));
-    }
-    moved.cast()
+    // SAFETY: Lua passes a block of this meter with the size that it was allocated with, and frees all
+    // of them before the meter is dropped.
+    unsafe { meter.heap.resize(block.cast(), old, new).cast() }
 }

@@ -27,6 +27,9 @@ static inline Node **counted_link(Node **link) {
 #undef gnext
 #define gnext(n) (*counted_link(&(n)->i_key.nk.next))
 
+/* For stack.rs: whether a table may have other keys than those of its array. Lua's interface does not tell. */
+int ringlane_lua_has_nodes(const Table *table) { return table->lsizenode > 0 || !ttisnil(gval(gnode(table, 0))); }
+
 /* The link of a new node is now looked at before it is first written. */
 #undef luaM_newvector
 #define luaM_newvector(L, n, t) cast(t *, memset(luaM_reallocv(L, NULL, 0, n, sizeof(t)), 0, (n) * sizeof(t)))

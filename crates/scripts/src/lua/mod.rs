@@ -14,6 +14,7 @@
 
 mod exit;
 mod fiber;
+mod heap;
 mod meter;
 mod native;
 mod stack;

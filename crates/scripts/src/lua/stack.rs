@@ -8,12 +8,17 @@
 
 #![allow(unsafe_code)]
 
-use std::ffi::c_int;
+use std::ffi::{c_int, c_void};
 use std::{ptr, slice};
 
 use mlua_sys as ffi;
 
 use super::meter::Meter;
+
+// SAFETY: `metering.h` defines it with this signature.
+unsafe extern "C" {
+    fn ringlane_lua_has_nodes(table: *const c_void) -> c_int;
+}
 
 /// A stack index, counted from 1, or a number of stack slots.
 pub(crate) type Slot = c_int;
@@ -159,6 +164,7 @@ impl<'a> Lua<'a> {
         unsafe { ffi::lua_settop(self.thread, self.top) };
     }
 
+    #[inline]
     pub(crate) fn type_of(&self, slot: Slot) -> Type {
         if slot > self.top {
             return Type::Nil;
@@ -303,6 +309,13 @@ impl<'a> Lua<'a> {
         self.expect_table(table);
         // SAFETY: `expect_table` has checked the slot.
         unsafe { ffi::lua_objlen(self.thread, table) }.min(i32::MAX as usize - 1) as i32
+    }
+
+    /// Whether a table may have a key that is a string. Most lists have none.
+    pub(crate) fn may_have_fields(&self, table: Slot) -> bool {
+        self.expect_table(table);
+        // SAFETY: `expect_table` has checked the slot, so the pointer is that of Lua's own table.
+        unsafe { ringlane_lua_has_nodes(ffi::lua_topointer(self.thread, table)) != 0 }
     }
 
     /// Pushes an element of a table.

@@ -80,6 +80,9 @@ impl Engine {
         cores: &mut InlineCores,
     ) -> Option<()> {
         let mut add = |core: u32| add_core(cores, core).map(drop);
+        if call.cores.is_power_of_two() && self.router.config().core_count <= u64::BITS {
+            return add(call.cores.ilog2());
+        }
         let mut keys = self.planner().script_keys(call).peekable();
         match keys.peek() {
             None => (0..self.router.config().core_count).try_for_each(add),

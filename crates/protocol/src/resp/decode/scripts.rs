@@ -28,8 +28,10 @@ impl RespCommand {
     }
 
     /// The keys that a script call declares, except the empty ones that clients pass as fillers.
+    #[inline]
     pub fn script_keys(self, arguments: Arguments<'_>) -> impl Iterator<Item = &[u8]> + Clone {
-        let mut rest = arguments.skip(1);
+        let mut rest = arguments;
+        rest.next();
         let count = if self.runs_script() { key_count(rest.next()) } else { 0 };
         rest.take(count).filter(|key| (1..=KEY_BYTES_MAX).contains(&key.len()))
     }
