@@ -11,7 +11,6 @@
 
 #![deny(missing_docs, unreachable_pub)]
 
-use ringlane_types::call::KeyCommand;
 use ringlane_types::key::Database;
 use ringlane_types::program::{Program, ProgramCall, ProgramKind, ProgramNeeds};
 
@@ -44,6 +43,7 @@ use backed::guarded;
 pub use commands::CommandQueue;
 use copying::Copying;
 pub use executor::{Executor, Finish, Keyspace, ProgramRequest};
+pub use moving::{MoveKeys, MoveRequest, MoveRole, is_move, move_now};
 use requester::{Step, Work};
 
 /// Maximum working memory that a program requests when it runs among other commands. This suffices
@@ -109,13 +109,7 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
 fn begin(call: ProgramCall<'_>) -> Step<Box<dyn Work>> {
     use ProgramKind::*;
     Ok(match call.kind {
-        LMove | RPopLPush => Box::new(moving::ListMove::new(call)?),
-        SMove => Box::new(moving::SetMove::new(call)?),
-        LMPop | ZMPop => Box::new(moving::FirstPop::new(call)?),
-        BLPop => Box::new(moving::FirstPop::single(KeyCommand::LPop, call)),
-        BRPop => Box::new(moving::FirstPop::single(KeyCommand::RPop, call)),
-        BZPopMin => Box::new(moving::FirstPop::single(KeyCommand::ZPopMin, call)),
-        BZPopMax => Box::new(moving::FirstPop::single(KeyCommand::ZPopMax, call)),
+        kind if is_move(kind) => Box::new(moving::Move::new(call)?),
         BitOp => Box::new(strings::BitOp::new(call)?),
         Lcs => Box::new(strings::Lcs::new(call)?),
         MSetNx | MSetEx => Box::new(strings::MultiSet::new(call)?),

@@ -3,173 +3,314 @@
 //!
 //! An element is added to the target before it is removed from the source, so nothing is lost if
 //! the target has the wrong type or is out of memory.
+//!
+//! The commands borrow their arguments, and so allocate nothing if they run [straight through](move_now).
 
-use crate::options::{NO_KEYS, SYNTAX, at_least, choice, is, keys, word};
-use crate::requester::{MALFORMED, Requester, Step, Stop, Words, Work};
-use ringlane_types::call::KeyCommand;
-use ringlane_types::data::{DataItem, EncodedResp, popped};
+use crate::options::{NO_KEYS, SYNTAX, at_least, choice, is, word};
+use crate::requester::{MALFORMED, Reply, Requester, Step, Stop, Work};
+use ringlane_types::call::{Arguments, KeyCommand};
+use ringlane_types::data::{DataItem, DataWriter, EncodedResp, write_popped};
 use ringlane_types::program::{ProgramCall, ProgramKind};
 
-/// LMOVE, RPOPLPUSH.
-#[derive(Debug)]
-pub(crate) struct ListMove {
-    source: Vec<u8>,
-    target: Vec<u8>,
-    from_left: bool,
-    to_left: bool,
-    /// The element, encoded as a reply, which is also its encoding as an argument.
-    element: Option<Vec<u8>>,
-    is_added: bool,
-}
-
-impl ListMove {
-    pub(crate) fn new(ProgramCall { kind, mut arguments }: ProgramCall<'_>) -> Step<Self> {
-        let (source, target) = (word(&mut arguments)?.to_vec(), word(&mut arguments)?.to_vec());
-        let mut is_left = || choice(&mut arguments, &[("LEFT", true), ("RIGHT", false)]);
-        let (from_left, to_left) = match kind {
-            ProgramKind::RPopLPush => (false, true),
-            _ => (is_left()?, is_left()?),
-        };
-        Ok(Self { source, target, from_left, to_left, element: None, is_added: false })
-    }
-}
-
-impl Work for ListMove {
-    fn step(&mut self, requester: &mut Requester) -> Step {
-        let Some(element) = &mut self.element else {
-            let index: &[u8] = if self.from_left { b"0" } else { b"-1" };
-            let found = requester.call(&self.source, KeyCommand::LIndex, &[index])?.data()?;
-            let Some(DataItem::Bytes(_)) = EncodedResp(&found).next() else {
-                return Err(Stop::Reply(found));
-            };
-            self.element = Some(found);
-            return Ok(());
-        };
-        requester.has_changed = true;
-        if !self.is_added {
-            let push = if self.to_left { KeyCommand::LPush } else { KeyCommand::RPush };
-            requester
-                .call_with(&self.target, push, |words| words.push_encoded(element))?
-                .count()?;
-            (self.is_added, requester.completes_change) = (true, true);
-        }
-        let pop = if self.from_left { KeyCommand::LPop } else { KeyCommand::RPop };
-        requester.call(&self.source, pop, &[])?;
-        Err(Stop::Reply(std::mem::take(element)))
-    }
-}
-
-/// SMOVE.
-#[derive(Debug)]
-pub(crate) struct SetMove {
-    source: Vec<u8>,
-    target: Vec<u8>,
-    member: Vec<u8>,
-    due: SetMoveStep,
-}
-
+/// A request of a command that moves or pops elements.
 #[derive(Clone, Copy, Debug)]
-enum SetMoveStep {
-    Look,
+pub struct MoveRequest<'r> {
+    /// One of the command's keys.
+    pub key: &'r [u8],
+    /// The command on that key.
+    pub function: KeyCommand,
+    /// Its arguments.
+    pub arguments: Arguments<'r>,
+    /// What it is to the whole command.
+    pub role: MoveRole,
+}
+
+/// What a request is to its command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveRole {
+    /// Nothing has changed before the request, and nothing changes after it unless it is a read.
+    Alone,
+    /// Adds an element that the next request must remove.
+    Adds,
+    /// Removes that element.
+    Removes,
+    /// Like `Removes`, and both count as one change.
+    CompletesChange,
+}
+
+/// Keys whose requests execute at once.
+pub trait MoveKeys {
+    /// Executes a request, and passes its reply to `read`. `None` if the request has failed or has not
+    /// begun, which must not happen to a removal.
+    fn call<T>(
+        &mut self,
+        request: MoveRequest<'_>,
+        read: impl FnOnce(EncodedResp<'_>) -> T,
+    ) -> Option<T>;
+}
+
+/// Whether [`move_now`] can run commands of this kind.
+pub fn is_move(kind: ProgramKind) -> bool {
+    use ProgramKind::*;
+    matches!(kind, LMove | RPopLPush | SMove | LMPop | ZMPop | BLPop | BRPop | BZPopMin | BZPopMax)
+}
+
+/// Runs a command to its end, and writes its reply into the empty `reply`. Returns false if the command
+/// has changed nothing, and has to run as a [program](crate::start), which also reports all errors.
+#[inline]
+pub fn move_now(call: ProgramCall<'_>, keys: &mut impl MoveKeys, reply: &mut Vec<u8>) -> bool {
+    let Ok(mut due) = Due::first(call) else { return false };
+    loop {
+        match due.step(call.arguments, keys, reply) {
+            Some(Due::Done) => return true,
+            Some(next) => due = next,
+            None => return false,
+        }
+    }
+}
+
+/// The next request of a command.
+#[derive(Clone, Copy, Debug)]
+enum Due {
+    /// LMOVE and RPOPLPUSH. The reply is the element, whose encoding is also that of an argument.
+    ReadEnd {
+        push: KeyCommand,
+        pop: KeyCommand,
+    },
+    Push {
+        push: KeyCommand,
+        pop: KeyCommand,
+    },
+    Pop {
+        pop: KeyCommand,
+    },
+    /// SMOVE.
+    FindMember,
     /// Nothing moves, but the type of the target matters if there is a source.
     CountSource,
     CountTarget,
-    Add,
-    Remove,
+    AddMember,
+    RemoveMember,
+    /// The other commands.
+    FirstPop(FirstPop),
+    Done,
 }
 
-impl SetMove {
-    pub(crate) fn new(ProgramCall { mut arguments, .. }: ProgramCall<'_>) -> Step<Self> {
-        let mut next = || word(&mut arguments).map(<[u8]>::to_vec);
-        Ok(Self { source: next()?, target: next()?, member: next()?, due: SetMoveStep::Look })
-    }
-}
-
-impl Work for SetMove {
-    fn step(&mut self, requester: &mut Requester) -> Step {
-        use {KeyCommand::*, SetMoveStep::*};
-        let Self { source, target, member, due } = self;
-        *due = match due {
-            Look => match requester.call(source, SIsMember, &[member])?.count()? {
-                count if source == target => return Err(Stop::count(count)),
-                0 => CountSource,
-                _ => Add,
-            },
-            CountSource => match requester.call(source, SCard, &[])?.count()? {
-                0 => return Err(Stop::count(0)),
-                _ => CountTarget,
-            },
-            CountTarget => {
-                return requester.call(target, SCard, &[])?.count().and(Err(Stop::count(0)));
-            }
-            Add => {
-                requester.has_changed = true;
-                requester.call(target, SAdd, &[member])?.count()?;
-                Remove
-            }
-            Remove => return requester.call(source, SRem, &[member]).and(Err(Stop::count(1))),
-        };
-        Ok(())
-    }
-}
-
-/// LMPOP, ZMPOP, BLPOP, BRPOP, BZPOPMIN, BZPOPMAX.
-#[derive(Debug)]
-pub(crate) struct FirstPop {
-    /// The keys that have not been tried, in reverse order.
-    keys: Vec<Vec<u8>>,
+/// Pops from the first key that has an element.
+#[derive(Clone, Copy, Debug)]
+struct FirstPop {
     pop: KeyCommand,
-    /// `None` for the commands that have no COUNT, whose reply is flat.
+    /// The offsets of the untried keys in the arguments.
+    start: usize,
+    end: usize,
+    /// The offset of the count, or the end of the arguments for a count of one. `None` for the
+    /// commands that have no COUNT, whose reply is flat.
     count: Option<usize>,
 }
 
-impl FirstPop {
-    pub(crate) fn new(ProgramCall { kind, mut arguments }: ProgramCall<'_>) -> Step<Self> {
-        let key_count = at_least(&mut arguments, 1, NO_KEYS)?;
-        let mut keys = keys(&mut arguments, key_count).ok_or(SYNTAX)?;
-        keys.reverse();
-        let ends = match kind {
-            ProgramKind::LMPop => [("LEFT", KeyCommand::LPop), ("RIGHT", KeyCommand::RPop)],
-            _ => [("MIN", KeyCommand::ZPopMin), ("MAX", KeyCommand::ZPopMax)],
-        };
-        let pop = choice(&mut arguments, &ends)?;
-        let count = match arguments.next() {
-            None => 1,
-            Some(option) if is(option, "COUNT") => {
-                at_least(&mut arguments, 1, Stop::refused("ERR count should be greater than 0"))?
+impl Due {
+    /// Checks the arguments.
+    #[inline]
+    fn first(ProgramCall { kind, mut arguments }: ProgramCall<'_>) -> Step<Self> {
+        use KeyCommand::*;
+        let end = arguments.0.len();
+        let single = |pop| Self::FirstPop(FirstPop { pop, start: 0, end, count: None });
+        Ok(match kind {
+            ProgramKind::LMPop => {
+                Self::FirstPop(FirstPop::counted(arguments, [("LEFT", LPop), ("RIGHT", RPop)])?)
             }
-            Some(_) => return Err(SYNTAX),
-        };
-        arguments.next().map_or(Ok(Self { keys, pop, count: Some(count) }), |_| Err(SYNTAX))
+            ProgramKind::ZMPop => {
+                Self::FirstPop(FirstPop::counted(arguments, [("MIN", ZPopMin), ("MAX", ZPopMax)])?)
+            }
+            ProgramKind::BLPop => single(LPop),
+            ProgramKind::BRPop => single(RPop),
+            ProgramKind::BZPopMin => single(ZPopMin),
+            ProgramKind::BZPopMax => single(ZPopMax),
+            _ => {
+                word(&mut arguments)?;
+                word(&mut arguments)?;
+                match kind {
+                    ProgramKind::SMove => word(&mut arguments).map(|_| Self::FindMember)?,
+                    ProgramKind::RPopLPush => Self::ReadEnd { push: LPush, pop: RPop },
+                    _ => {
+                        let pop = choice(&mut arguments, &[("LEFT", LPop), ("RIGHT", RPop)])?;
+                        let push = choice(&mut arguments, &[("LEFT", LPush), ("RIGHT", RPush)])?;
+                        Self::ReadEnd { push, pop }
+                    }
+                }
+            }
+        })
     }
 
-    /// Pops one element. The arguments are the keys.
-    pub(crate) fn single(pop: KeyCommand, call: ProgramCall<'_>) -> Self {
-        let mut keys: Vec<_> = call.sources().map(<[u8]>::to_vec).collect();
-        keys.reverse();
-        Self { keys, pop, count: None }
+    /// Issues one request, and returns what is due next. If `keys` gives no reply, the step can be repeated.
+    #[inline]
+    fn step(
+        self,
+        mut arguments: Arguments<'_>,
+        keys: &mut impl MoveKeys,
+        reply: &mut Vec<u8>,
+    ) -> Option<Self> {
+        use {KeyCommand::*, MoveRole::*};
+        if let Self::FirstPop(first_pop) = self {
+            return first_pop.step(arguments, keys, reply);
+        }
+        let source = arguments.next()?;
+        let target = arguments.next()?;
+        let request =
+            |key, function, arguments, role| MoveRequest { key, function, arguments, role };
+        let none = Arguments::default();
+        let mut member = arguments;
+        member.next();
+        let member = Arguments(&arguments.0[..arguments.0.len() - member.0.len()]);
+        let mut count_of = |request| keys.call(request, count)?;
+        let count = match self {
+            Self::ReadEnd { push, pop } => {
+                let index = Arguments(if pop == LPop { b"$1\r\n0\r\n" } else { b"$2\r\n-1\r\n" });
+                let read = |data: EncodedResp<'_>| reply.extend_from_slice(data.0);
+                keys.call(request(source, LIndex, index, Alone), read)?;
+                let is_found = Arguments(reply).next().is_some();
+                return Some(if is_found { Self::Push { push, pop } } else { Self::Done });
+            }
+            Self::Push { push, pop } => {
+                count_of(request(target, push, Arguments(reply), Adds))?;
+                return Some(Self::Pop { pop });
+            }
+            Self::Pop { pop } => {
+                return keys.call(request(source, pop, none, CompletesChange), |_| Self::Done);
+            }
+            Self::FindMember => match count_of(request(source, SIsMember, member, Alone))? {
+                count if source == target => count,
+                0 => return Some(Self::CountSource),
+                _ => return Some(Self::AddMember),
+            },
+            Self::CountSource => match count_of(request(source, SCard, none, Alone))? {
+                0 => 0,
+                _ => return Some(Self::CountTarget),
+            },
+            Self::CountTarget => count_of(request(target, SCard, none, Alone)).map(|_| 0)?,
+            Self::AddMember => {
+                count_of(request(target, SAdd, member, Adds))?;
+                return Some(Self::RemoveMember);
+            }
+            Self::RemoveMember => keys.call(request(source, SRem, member, Removes), |_| 1)?,
+            Self::FirstPop(_) | Self::Done => unreachable!("{self:?} is no step of a move"),
+        };
+        DataWriter(reply).integer(count);
+        Some(Self::Done)
     }
 }
 
-impl Work for FirstPop {
-    fn step(&mut self, requester: &mut Requester) -> Step {
-        let key = self.keys.last().ok_or_else(|| Stop::reply(|reply| reply.null()))?;
-        let count =
-            |words: &mut Words<'_>| self.count.into_iter().for_each(|it| _ = words.number(it));
-        let taken = requester.call_with(key, self.pop, count)?.data()?;
-        match EncodedResp(&taken).next().ok_or(MALFORMED)? {
-            DataItem::Null | DataItem::List(0) => {
-                self.keys.pop();
-                Ok(())
+/// The count that a key command has replied.
+fn count(mut data: EncodedResp<'_>) -> Option<i64> {
+    match data.next()? {
+        DataItem::Integer(count @ 0..) => Some(count),
+        _ => None,
+    }
+}
+
+impl FirstPop {
+    /// LMPOP or ZMPOP, with the command for each of its `ends`.
+    fn counted(mut arguments: Arguments<'_>, ends: [(&str, KeyCommand); 2]) -> Step<Self> {
+        let all_bytes = arguments.0.len();
+        let offset = |rest: Arguments<'_>| all_bytes - rest.0.len();
+        let key_count = at_least(&mut arguments, 1, NO_KEYS)?;
+        let start = offset(arguments);
+        arguments.nth(key_count - 1).ok_or(SYNTAX)?;
+        let end = offset(arguments);
+        let pop = choice(&mut arguments, &ends)?;
+        let option = arguments.next();
+        let count = Some(offset(arguments));
+        match option {
+            None => {}
+            Some(option) if is(option, "COUNT") => {
+                at_least(&mut arguments, 1, Stop::refused("ERR count should be greater than 0"))?;
             }
-            _ if self.count.is_none() => {
-                Err(popped(key, EncodedResp(&taken)).map_or(MALFORMED, Stop::Reply))
-            }
-            _ => Err(Stop::reply(|reply| {
-                reply.list(2);
-                reply.bytes(key);
-                reply.0.extend_from_slice(&taken);
-            })),
+            Some(_) => return Err(SYNTAX),
         }
+        if arguments.0.is_empty() { Ok(Self { pop, start, end, count }) } else { Err(SYNTAX) }
+    }
+
+    #[inline]
+    fn step(
+        self,
+        Arguments(all): Arguments<'_>,
+        keys: &mut impl MoveKeys,
+        reply: &mut Vec<u8>,
+    ) -> Option<Due> {
+        let mut untried = Arguments(&all[self.start..self.end]);
+        let Some(key) = untried.next() else {
+            DataWriter(reply).null();
+            return Some(Due::Done);
+        };
+        let arguments = Arguments(match self.count {
+            None => b"",
+            Some(at) if at == all.len() => b"$1\r\n1\r\n",
+            Some(at) => &all[at..],
+        });
+        let read = |taken: EncodedResp<'_>| {
+            match { taken }.next()? {
+                DataItem::Null | DataItem::List(0) => {
+                    return Some(Due::FirstPop(Self { start: self.end - untried.0.len(), ..self }));
+                }
+                _ if self.count.is_none() => _ = write_popped(key, taken, reply),
+                _ => {
+                    DataWriter(reply).list(2);
+                    DataWriter(reply).bytes(key);
+                    reply.extend_from_slice(taken.0);
+                }
+            }
+            Some(Due::Done)
+        };
+        keys.call(MoveRequest { key, function: self.pop, arguments, role: MoveRole::Alone }, read)?
+    }
+}
+
+/// One of these commands as the work of a program.
+#[derive(Debug)]
+pub(crate) struct Move {
+    arguments: Vec<u8>,
+    due: Due,
+    reply: Vec<u8>,
+}
+
+impl Move {
+    pub(crate) fn new(call: ProgramCall<'_>) -> Step<Self> {
+        Ok(Self { due: Due::first(call)?, arguments: call.arguments.0.to_vec(), reply: Vec::new() })
+    }
+}
+
+impl Work for Move {
+    fn step(&mut self, requester: &mut Requester) -> Step {
+        let mut keys = RequestedKeys { requester, stop: MALFORMED };
+        let next = self.due.step(Arguments(&self.arguments), &mut keys, &mut self.reply);
+        self.due = next.ok_or(keys.stop)?;
+        match self.due {
+            Due::Done => Err(Stop::Reply(std::mem::take(&mut self.reply))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The keys of a program.
+struct RequestedKeys<'r> {
+    requester: &'r mut Requester,
+    /// Why a step has not advanced.
+    stop: Stop,
+}
+
+impl MoveKeys for RequestedKeys<'_> {
+    fn call<T>(
+        &mut self,
+        MoveRequest { key, function, arguments, role }: MoveRequest<'_>,
+        read: impl FnOnce(EncodedResp<'_>) -> T,
+    ) -> Option<T> {
+        self.requester.has_changed |= role != MoveRole::Alone;
+        self.requester.completes_change = role == MoveRole::CompletesChange;
+        let reply = self.requester.call_with(key, function, |list| list.push_encoded(arguments.0));
+        match reply.and_then(Reply::data) {
+            Ok(data) => return Some(read(EncodedResp(&data))),
+            Err(stop) => self.stop = stop,
+        }
+        None
     }
 }

@@ -100,7 +100,11 @@ impl Reply {
     pub(crate) fn data(self) -> Step<Vec<u8>> {
         match self {
             Self::Bytes(data) => Ok(data),
-            Self::Count(count) => Ok(format!(":{count}\r\n").into_bytes()),
+            Self::Count(count) => {
+                let mut data = Vec::new();
+                DataWriter(&mut data).integer(count as i64);
+                Ok(data)
+            }
             Self::WrongType => Err(Stop::failed(&Response::WrongType)),
             Self::TooLarge => Err(Stop::NeedsCapacity),
             Self::Missing => Err(MALFORMED),

@@ -9,6 +9,7 @@ use std::mem;
 mod convoy;
 mod dependent;
 mod inline;
+mod inline_move;
 mod inline_queue;
 mod inline_script;
 mod multi_key;
@@ -93,7 +94,7 @@ enum Purpose {
     Program,
     /// EVAL and other scripting commands.
     Script,
-    /// An EXEC that has run inline, and has its reply in place of the commands.
+    /// A command that has run inline, and has its reply in place of the commands.
     Reply,
 }
 

@@ -121,3 +121,43 @@ fn a_blocking_pop_that_finds_an_element_and_a_short_scan_need_no_other_turn() {
     assert_eq!(inline(node, "RPUSH a x y; BLMOVE a b LEFT LEFT 0"), ":2 $1 x");
     assert_eq!(inline(node, "BRPOP none a 0; SCAN 0"), "*2 $1 a $1 y *2 $1 0 *1 $1 b");
 }
+
+#[test]
+fn a_move_or_pop_that_fails_changes_nothing() {
+    let node = &mut node();
+    inline(node, "RPUSH list a b; SADD set a; SET text x");
+    for command in
+        ["RPOPLPUSH list text", "SMOVE set text a", "SMOVE set text none", "LMPOP 2 text list LEFT"]
+    {
+        assert!(inline(node, command).starts_with("-WRONGTYPE"), "{command}");
+    }
+    for command in ["LMOVE list other UP LEFT", "LMPOP 2 list LEFT", "LMPOP 1 list LEFT COUNT 1 x"]
+    {
+        assert_eq!(inline(node, command), "-ERR syntax error", "{command}");
+    }
+    assert_eq!(inline(node, "LLEN list; SCARD set; EXISTS other"), ":2 :1 :0");
+    assert_eq!(inline(node, "LMPOP 2 none list RIGHT COUNT 5"), "*2 $4 list *2 $1 b $1 a");
+}
+
+#[test]
+fn moves_that_fill_the_memory_neither_lose_nor_repeat_an_element() {
+    for (add, count) in [("RPUSH", "LLEN"), ("SADD", "SCARD")] {
+        let node = &mut node();
+        let element = |number: usize| format!("{number:01000}");
+        (0..2000).for_each(|number| _ = inline(node, &format!("{add} all {}", element(number))));
+        // Long keys make each move take more memory than it frees.
+        let target = |number: usize| format!("{number:02900}");
+        let mut has_moved = |number: &usize| {
+            let command = match add {
+                "RPUSH" => format!("RPOPLPUSH all {}", target(*number)),
+                _ => format!("SMOVE all {} {}", target(*number), element(*number)),
+            };
+            node.talk(&encoded(&command), &[], &[1]);
+            !replies(node).starts_with("-OOM")
+        };
+        let moved = (0..2000).take_while(&mut has_moved).count();
+        assert!((500..2000).contains(&moved), "{moved}");
+        let state = format!("{count} all; EXISTS {}; EXISTS {}", target(moved - 1), target(moved));
+        assert_eq!(inline(node, &state), format!(":{} :1 :0", 2000 - moved));
+    }
+}

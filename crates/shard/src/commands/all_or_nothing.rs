@@ -13,15 +13,17 @@ use crate::collection::is_out_of_memory;
 use crate::keyspace::keyspace;
 use crate::undo::UndoLog;
 use ringlane_memory::item::Head;
-use ringlane_types::Budget;
 use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::data::EncodedResp;
 use ringlane_types::request::{Body, Operation, Request, Response, Store, StoreMode};
 use ringlane_types::time::Instant;
+use ringlane_types::{Budget, ValueType};
 
 /// The chunks that one argument can need, and their size apart from the argument itself.
 const CHUNKS_PER_ARGUMENT: usize = 2;
 const CHUNK_BYTES: usize = 4 << 10;
+/// The most that a write copies of a list: one block of several elements.
+const LIST_BLOCK_BYTES: usize = 8 << 10;
 
 /// The most memory that some writes can need.
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,8 +54,12 @@ impl Shard {
         bound.bytes += 3 * own_bytes;
         bound.chunks += 1;
         if let (true, Operation::Call(call)) = (may_move_item, &request.operation) {
-            let found = self.items.find_any(request.key, request.hash);
-            let held_bytes = found.map_or(0, |(_, head)| head.value_bytes(self.items.memory()));
+            let held_bytes = if call.function.value_type() == ValueType::List {
+                LIST_BLOCK_BYTES
+            } else {
+                let found = self.items.find_any(request.key, request.hash);
+                found.map_or(0, |(_, head)| head.value_bytes(self.items.memory()))
+            };
             let chunks = CHUNKS_PER_ARGUMENT * call.arguments.count();
             bound.bytes +=
                 held_bytes.min(self.items.item_bytes_max() as usize) + chunks * CHUNK_BYTES;

@@ -19,7 +19,7 @@ use crate::transaction::step::{self, StepContext};
 use crate::transaction::{Phase, Transaction, place_of};
 use crate::{BoundedOutput, Engine, Outbox, Session, quantum};
 use ringlane_coordinator::ClientRef;
-use ringlane_programs::{Executor, Finish, Keyspace, ProgramRequest};
+use ringlane_programs::{Executor, Finish, Keyspace, ProgramRequest, is_move};
 use ringlane_protocol::resp::{RespForm, RespQuery};
 use ringlane_protocol::{AdminCommand, Context, ReplyForm, Step};
 use ringlane_pubsub::slot_of;
@@ -41,8 +41,8 @@ use ringlane_types::{Budget, DatabaseMap, codec};
 /// Maximum cores of a program that starts inline.
 const CORES_MAX: usize = 8;
 /// Maximum keys and bytes of a command that starts inline, and its budget in requests.
-const COMMAND_KEYS_MAX: usize = 16;
-const COMMAND_BYTES_MAX: usize = 4 << 10;
+pub(super) const COMMAND_KEYS_MAX: usize = 16;
+pub(super) const COMMAND_BYTES_MAX: usize = 4 << 10;
 const COMMAND_REQUESTS: u32 = 128;
 
 /// The cores that an inline program may use, in ascending order, each with what it has changed.
@@ -54,6 +54,11 @@ pub(super) fn add_core(cores: &mut InlineCores, core: u32) -> Option<usize> {
         Ok(place) => Some(place),
         Err(place) => cores.try_insert(place, (core, UndoLog::default())).ok().map(|()| place),
     }
+}
+
+/// Whether a command waits if it finds no element.
+pub(super) fn is_blocking(form: RespForm) -> bool {
+    form.command.spec().command.categories.contain(Categories::BLOCKING)
 }
 
 /// Why a program cannot begin at once.
@@ -348,14 +353,16 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> bool {
+        if is_move(call.kind) && self.moves_inline(session, call, form, context, out, outbox) {
+            return true;
+        }
         let staging = call.staging();
         let now = context.now;
         let keys =
             || call.keys_in(database).chain(staging.iter().map(|bytes| Key { database, bytes }));
         let Some(mut cores) = self.cores_of_command(call, keys(), outbox) else { return false };
         let logged = self.logged_by(&cores, outbox);
-        let is_blocking = form.command.spec().command.categories.contain(Categories::BLOCKING);
-        let changes = is_blocking.then(|| self.changes_of(&cores, outbox));
+        let changes = is_blocking(form).then(|| self.changes_of(&cores, outbox));
         let mut program = ringlane_programs::start(call, database);
         let mut executor = std::mem::take(&mut self.inline_executor);
         executor.reset(database);

@@ -6,6 +6,8 @@
 //!
 //! Writes are saved for a rollback only if one of them could meet a limit.
 
+use std::borrow::Borrow;
+
 use arrayvec::ArrayVec;
 
 use super::inline::{InlineCores, add_core};
@@ -14,9 +16,9 @@ use super::{
 };
 use crate::message_order::MESSAGES_KEY;
 use crate::output::write_reply;
-use crate::transaction::OWN;
 use crate::transaction::messages::encoded;
 use crate::transaction::rollback::reason_for_abort;
+use crate::transaction::{OWN, Transaction};
 use crate::{BATCH, BoundedOutput, Engine, Outbox, ParsedRequest, Session, quantum};
 use ringlane_programs::ProgramRequest;
 use ringlane_protocol::command_stats::Failure;
@@ -61,6 +63,18 @@ pub(crate) struct QueueBuffers {
     replies: Vec<u8>,
     /// For each request that has executed, the end of its reply and its failure.
     outcomes: Vec<(usize, Failure)>,
+    /// The reply of a [move](super::inline_move), before it is encoded for its client.
+    pub(super) result: Vec<u8>,
+}
+
+impl QueueBuffers {
+    pub(super) fn clear(&mut self) {
+        for bytes in [&mut self.replies, &mut self.result] {
+            bytes.clear();
+            bytes.shrink_to(KEPT_BYTES);
+        }
+        self.outcomes.clear();
+    }
 }
 
 /// The decoded commands of a transaction.
@@ -87,7 +101,7 @@ fn request_of(watched: &Watched) -> Request<'_> {
 
 impl Engine {
     /// Whether nothing about the node or the client needs a planned transaction.
-    fn may_run_inline(&self, form: RespForm, outbox: &impl Outbox) -> bool {
+    pub(super) fn may_run_inline(&self, form: RespForm, outbox: &impl Outbox) -> bool {
         self.storage.cluster.is_none()
             && self.backing.is_none()
             && self.storage.hooks.monitor.is_none()
@@ -181,9 +195,7 @@ impl Engine {
                 }
             }
         }
-        buffers.replies.clear();
-        buffers.replies.shrink_to(KEPT_BYTES);
-        buffers.outcomes.clear();
+        buffers.clear();
         self.queue_buffers = Some(buffers);
         is_bounded
     }
@@ -310,17 +322,18 @@ impl Engine {
     }
 
     /// Whether no request can meet a limit, because the shards have the memory for all of them.
-    fn secures_writes(
+    #[inline]
+    pub(super) fn secures_writes<'r>(
         &mut self,
-        requests: &[ParsedRequest<'_>],
+        requests: impl Iterator<Item = (u32, impl Borrow<Request<'r>>)> + Clone,
         cores: &InlineCores,
         outbox: &mut impl Outbox,
     ) -> bool {
         cores.iter().all(|(core, _)| {
             let shard = &mut self.or_neighbour(*core, outbox).storage.shard;
             let mut bound = WriteBound::default();
-            let mut own = requests.iter().filter(|asked| asked.owner == *core);
-            own.all(|asked| shard.bound_write(&mut bound, &asked.request))
+            let mut own = requests.clone().filter(|(owner, _)| owner == core);
+            own.all(|(_, request)| shard.bound_write(&mut bound, request.borrow()))
                 && shard.secure_writes(bound)
         })
     }
@@ -337,7 +350,8 @@ impl Engine {
         now: Instant,
         outbox: &mut impl Outbox,
     ) -> Result<(), Vec<u8>> {
-        let may_roll_back = !self.secures_writes(requests, cores, outbox);
+        let placed = requests.iter().map(|asked| (asked.owner, &asked.request));
+        let may_roll_back = !self.secures_writes(placed, cores, outbox);
         if may_roll_back {
             for asked in &*requests {
                 self.use_inline(cores, asked.owner, asked.request.hash, outbox);
@@ -383,8 +397,7 @@ impl Engine {
         outcome
     }
 
-    /// Publishes the messages of a queue that has committed, and replies. As with a planned transaction, the
-    /// reply [waits](crate::transaction::handover) for the blocked clients that have got elements.
+    /// Publishes the messages of a queue that has committed, and replies.
     #[expect(clippy::too_many_arguments, reason = "a connection has four parts")]
     fn reply_to_queue(
         &mut self,
@@ -410,8 +423,25 @@ impl Engine {
             replies[outcomes[position].0 + inserted_bytes..].rotate_right(reply_bytes);
             inserted_bytes += reply_bytes;
         }
+        let Some(handover) = self.handover_of(&queue.cores, context, outbox) else {
+            out.bytes(replies);
+            // The client's own messages precede the reply to its next command.
+            return self.deliver(session, out);
+        };
+        reply_after(handover, std::mem::take(replies), form, session, context.now, outbox);
+    }
+
+    /// If blocked clients have got elements on these cores, returns a transaction that
+    /// [waits](crate::transaction::handover) until they have taken them.
+    #[inline]
+    pub(super) fn handover_of(
+        &mut self,
+        cores: &InlineCores,
+        context: &Context<'_>,
+        outbox: &mut impl Outbox,
+    ) -> Option<Box<Transaction>> {
         let mut handover = None;
-        for (core, _) in &queue.cores {
+        for (core, _) in cores {
             let shard = &self.or_neighbour(*core, outbox).storage.shard;
             if let Some(fill_count) = shard.has_promises().then(|| shard.fill_count()) {
                 let transaction =
@@ -419,13 +449,19 @@ impl Engine {
                 transaction.record_fill(*core, fill_count);
             }
         }
-        let Some(mut transaction) = handover else {
-            out.bytes(replies);
-            // The client's own messages precede the reply to its next command.
-            return self.deliver(session, out);
-        };
-        outbox.transact(transaction.await_handover(), transaction);
-        let replies = std::mem::take(replies);
-        Execution::begin(session, Purpose::Reply, form, replies, context.now, ExecStage::Away);
+        handover
     }
+}
+
+/// Makes a connection write its encoded `reply` once the `handover` has ended.
+pub(super) fn reply_after(
+    mut handover: Box<Transaction>,
+    reply: Vec<u8>,
+    form: RespForm,
+    session: &mut Session,
+    now: Instant,
+    outbox: &mut impl Outbox,
+) {
+    outbox.transact(handover.await_handover(), handover);
+    Execution::begin(session, Purpose::Reply, form, reply, now, ExecStage::Away);
 }

@@ -16,8 +16,8 @@ use ringlane_protocol::resp::{
     encode_no_list, encode_receivers,
 };
 use ringlane_protocol::{
-    AdminCommand, AdminReply, Context, ImmediateReply, ReplyContext, ReplyForm, Step, encode,
-    encode_admin,
+    AdminCommand, AdminReply, Context, ImmediateReply, Output, ReplyContext, ReplyForm, Step,
+    encode, encode_admin,
 };
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
@@ -277,7 +277,7 @@ impl Engine {
         form: RespForm,
         response: &Response<'_>,
         now: Instant,
-        out: &mut impl BoundedOutput,
+        out: &mut impl Output,
     ) {
         let reply_context = ReplyContext::plain(ReplyForm::Resp(form));
         self.commands.end(Failure::of(&reply_context.form, response));
