@@ -1,9 +1,10 @@
 //! Tests the compact binary protocol through any node, including per-request consistency levels.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
 
 use ringlane_harness::PATIENCE;
+use ringlane_harness::Receive;
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_protocol::compact::client::{EntryWriter, Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags::{ANY_ORDER, DETAILS, SUMMARY};
@@ -61,7 +62,7 @@ impl Client {
                 return reply;
             }
             let mut chunk = [0; 4096];
-            let bytes = self.stream.read(&mut chunk).expect("an answer in time");
+            let bytes = self.stream.receive(&mut chunk).expect("an answer in time");
             assert!(bytes > 0, "closed instead of an answer");
             self.received.extend_from_slice(&chunk[..bytes]);
         }

@@ -6,7 +6,7 @@
 //! reach the nodes directly.
 
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use ringlane_harness::Noise;
+use ringlane_harness::Receive;
 use ringlane_harness::cluster::CLUSTER_PORT;
 
 /// How often is looked whether something is due, or whether it is over.
@@ -150,7 +151,7 @@ fn pass_on(mut from: TcpStream, mut to: TcpStream, heard: Heard, mut delays: Del
     let (sender, pieces) = mpsc::channel::<(Instant, Vec<u8>)>();
     std::thread::spawn(move || {
         let mut buffer = [0; 16 << 10];
-        while let Ok(bytes @ 1..) = from.read(&mut buffer) {
+        while let Ok(bytes @ 1..) = from.receive(&mut buffer) {
             let due = Instant::now() + delays.next();
             heard.lock().expect("no panic while it is held").extend(&buffer[..bytes]);
             if sender.send((due, buffer[..bytes].to_vec())).is_err() {

@@ -1,8 +1,9 @@
 //! Tests that the topology in the HELLO reply is enough to send each key to its owner.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
+use ringlane_harness::Receive;
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::wait_for;
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
@@ -20,7 +21,7 @@ fn ask(stream: &mut TcpStream, frame: &Frame<'_>) -> Vec<u8> {
             assert_eq!(response.status, Status::Ok);
             return response.value.to_vec();
         }
-        let count = stream.read(&mut buffer).expect("an answer");
+        let count = stream.receive(&mut buffer).expect("an answer");
         assert!(count > 0, "the node closed the connection");
         input.extend_from_slice(&buffer[..count]);
     }

@@ -17,7 +17,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use ringlane_harness::{Server, free_port};
+use ringlane_harness::{Receive, Server, free_port};
 
 /// Response timeout. A test that reaches it has found a hang.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -247,7 +247,7 @@ fn a_newcomer_takes_the_place_of_the_connection_that_was_idle_for_longest() {
     for place in std::iter::once(31).chain(0..8) {
         let stream = &mut idle[place];
         stream.write_all(b"GET /health HTTP/1.1\r\n\r\n").expect("it takes requests");
-        assert!(stream.read(&mut [0; 1024]).expect("an answer") > 0);
+        assert!(stream.receive(&mut [0; 1024]).expect("an answer") > 0);
     }
     for stream in &mut idle[8..] {
         stream.write_all(b"GET /hea").expect("it takes a part of a request");
@@ -262,5 +262,5 @@ fn a_newcomer_takes_the_place_of_the_connection_that_was_idle_for_longest() {
     let mut reply = String::new();
     last.read_to_string(&mut reply).expect("an answer and a close");
     assert!(reply.starts_with("HTTP/1.1 200 OK"), "{reply}");
-    assert_eq!(idle[8].read(&mut [0; 16]).ok(), Some(0), "the slowest is closed");
+    assert_eq!(idle[8].receive(&mut [0; 16]).ok(), Some(0), "the slowest is closed");
 }

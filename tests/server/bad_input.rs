@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::process::Command;
 use std::time::Duration;
 
-use ringlane_harness::{Client, Noise, Server, judges};
+use ringlane_harness::{Client, Noise, Receive, Server, judges};
 use socket2::SockRef;
 
 /// Two cores on one CPU where there is only one, so that requests cross in any case.
@@ -584,12 +584,11 @@ fn a_signal_ends_the_server_in_spite_of_stalled_clients() {
 
 /// A line, or whatever comes before the end of the stream.
 fn rest_of_line(client: &Client) -> String {
-    use std::io::Read;
     let mut bytes = Vec::new();
     let mut byte = [0];
     let mut socket = client.socket();
     loop {
-        match socket.read(&mut byte) {
+        match socket.receive(&mut byte) {
             Ok(1) if byte[0] != b'\n' => bytes.push(byte[0]),
             Ok(_) => break,
             Err(error) if error.kind() == ErrorKind::ConnectionReset => break,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ringlane_harness::cluster::Cluster;
 use ringlane_harness::resp::command;
-use ringlane_harness::{Client, Noise, Server, judges};
+use ringlane_harness::{Client, Noise, Receive, Server, judges};
 
 /// Keys that are read and written.
 const KEYS: u64 = 300;
@@ -58,7 +58,7 @@ impl CachingClient {
         socket.write_all(&command(&["HELLO", "3"])).expect("open");
         std::thread::sleep(Duration::from_millis(20));
         let mut greeting = [0; 4096];
-        assert!(socket.read(&mut greeting).expect("a greeting") > 0);
+        assert!(socket.receive(&mut greeting).expect("a greeting") > 0);
         let words: Vec<&str> = tracking.split(' ').collect();
         socket.write_all(&command(&words)).expect("open");
         socket.read_exact(&mut greeting[..5]).expect("an answer");
@@ -97,7 +97,7 @@ impl CachingClient {
     fn listen(&mut self, patience: Duration) -> bool {
         self.socket.set_read_timeout(Some(patience)).expect("above zero");
         let mut bytes = [0; 16 << 10];
-        match self.socket.read(&mut bytes) {
+        match self.socket.receive(&mut bytes) {
             Ok(0) => panic!("closed"),
             Ok(count) => self.input.extend_from_slice(&bytes[..count]),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return false,

@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use ringlane_harness::{Server, free_port, free_ports};
+use ringlane_harness::{Receive, Server, free_port, free_ports};
 use ringlane_protocol::compact::client::{EntryWriter, Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags::{ANY_ORDER, DETAILS, QUIET, SUMMARY};
 use ringlane_protocol::compact::{Opcode, Status, Topology};
@@ -85,7 +85,7 @@ impl Client {
             self.received.drain(..self.taken);
             self.taken = 0;
             let mut chunk = [0; 64 << 10];
-            let bytes = self.stream.read(&mut chunk).expect("an answer in time");
+            let bytes = self.stream.receive(&mut chunk).expect("an answer in time");
             assert!(bytes > 0, "closed instead of an answer");
             self.received.extend_from_slice(&chunk[..bytes]);
         }

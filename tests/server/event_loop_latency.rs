@@ -17,7 +17,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use ringlane_harness::resp::command;
-use ringlane_harness::{Client, Server, free_port, slowdown, wait_for};
+use ringlane_harness::{Client, Receive, Server, free_port, slowdown, wait_for};
 
 const TRIES: usize = 6;
 
@@ -254,7 +254,7 @@ fn read_to(client: &Client, last: &[u8]) -> usize {
     let (mut socket, mut buffer, mut tail) = (client.socket(), vec![0; 64 << 10], Vec::new());
     let mut received = 0;
     while !tail.ends_with(last) {
-        let count = socket.read(&mut buffer).expect("an answer");
+        let count = socket.receive(&mut buffer).expect("an answer");
         assert!(count > 0, "the answer ends with {last:?}");
         received += count;
         tail.extend_from_slice(&buffer[..count]);

@@ -1,11 +1,11 @@
 //! Tests that keyspace notifications report every change, whatever its cause and at any rate.
 
 use std::collections::HashMap;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use ringlane_harness::resp::command;
-use ringlane_harness::{Client, Noise, Server};
+use ringlane_harness::{Client, Noise, Receive, Server};
 
 /// The next message for a subscriber in version 2 of the protocol: its words.
 fn message(client: &mut Client) -> Vec<String> {
@@ -74,7 +74,7 @@ fn every_change_of_a_flood_is_told() {
         let expected_bytes = (each * writers) as usize * MESSAGE.len();
         let mut buffer = vec![0; 1 << 20];
         while bytes.len() < expected_bytes {
-            match socket.read(&mut buffer).expect("messages go on") {
+            match socket.receive(&mut buffer).expect("messages go on") {
                 0 => panic!("closed after {} of {expected_bytes} bytes", bytes.len()),
                 count => bytes.extend_from_slice(&buffer[..count]),
             }

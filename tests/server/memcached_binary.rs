@@ -12,7 +12,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use ringlane_harness::{Server, reference, require};
+use ringlane_harness::{Receive, Server, reference, require};
 
 const RECORD: &str = include_str!("../data/memcached_binary_packets.txt");
 
@@ -104,7 +104,7 @@ impl Section {
             if !self.closes {
                 stream.set_read_timeout(Some(Duration::from_millis(20))).expect("above zero");
             }
-            match stream.read(&mut rest) {
+            match stream.receive(&mut rest) {
                 Ok(0) if self.closes => Ok(()),
                 Err(error) if error.kind() == ErrorKind::ConnectionReset && self.closes => Ok(()),
                 Err(error) if error.kind() == ErrorKind::WouldBlock && !self.closes => Ok(()),

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ringlane_harness::users::{USERS, guard_users};
-use ringlane_harness::{Server, free_port, reference, resp, scratch_dir};
+use ringlane_harness::{Receive, Server, free_port, reference, resp, scratch_dir};
 
 /// How long a reply may take before it counts as missing.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -171,7 +171,7 @@ impl Connection {
     fn line(&mut self) -> String {
         let (mut line, mut byte) = (Vec::new(), [0]);
         while !line.ends_with(b"\r\n") {
-            match self.stream.read(&mut byte) {
+            match self.stream.receive(&mut byte) {
                 Ok(1) => line.push(byte[0]),
                 Ok(_) => return format!("closed after {}", line.escape_ascii()),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {

@@ -6,7 +6,7 @@ mod scene;
 use std::io::{Read, Write};
 
 use ringlane_harness::authority::Authority;
-use ringlane_harness::{free_port, resp, ringlane};
+use ringlane_harness::{Receive, free_port, resp, ringlane};
 use rustls::ALL_VERSIONS;
 use rustls::version::{TLS12, TLS13};
 use scene::{Scene, TlsClient, socket};
@@ -174,7 +174,7 @@ fn no_port_answers_plainly_if_all_are_encrypted() {
         assert!(client.rest().contains(expected), "{request}");
         let mut plain = socket(port);
         plain.write_all(request.as_bytes()).unwrap();
-        assert_eq!(plain.read(&mut [0]).unwrap(), 0, "{request}");
+        assert_eq!(plain.receive(&mut [0]).unwrap(), 0, "{request}");
     }
     for port in [format!("--address 127.0.0.1:{main}"), format!("--admin 127.0.0.1:{admin}")] {
         let reported =

@@ -26,9 +26,11 @@
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::time::Duration;
+
+use crate::Receive;
 
 /// How long a reply may take before it counts as missing.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -230,7 +232,7 @@ impl Connection {
     /// Receives once; false at the end of the stream.
     fn receive(&mut self) -> Result<bool, String> {
         let mut buffer = [0; 64 << 10];
-        match self.stream.read(&mut buffer) {
+        match self.stream.receive(&mut buffer) {
             Ok(0) => Ok(false),
             Ok(bytes) => {
                 self.received.extend_from_slice(&buffer[..bytes]);

@@ -1,9 +1,8 @@
 //! A blocking Redis connection that sends generated writes.
 
 use std::collections::VecDeque;
-use std::io::Read;
 
-use ringlane_harness::{Client, resp, wait_for};
+use ringlane_harness::{Client, Receive, resp, wait_for};
 use ringlane_protocol::resp::RedisReply;
 use ringlane_simulation::ReplyReader;
 
@@ -97,7 +96,7 @@ impl Session {
                 return reply;
             }
             let mut buffer = [0; 16 << 10];
-            let length = self.client.socket().read(&mut buffer).expect("the server replies");
+            let length = self.client.socket().receive(&mut buffer).expect("the server replies");
             assert!(length > 0, "the server has closed the connection");
             self.replies.extend(self.reader.receive(&buffer[..length]).into_iter().map(|it| it.0));
         }

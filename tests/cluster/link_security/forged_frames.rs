@@ -11,6 +11,7 @@ use ringlane_cluster::handshake::{HEAD_BYTES, Handshake, HandshakeError, Handsha
 use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster_types::link::{ClientEndpoint, Peer, VERSION};
 use ringlane_harness::Client;
+use ringlane_harness::Receive;
 use ringlane_harness::cluster::Node;
 use ringlane_types::wire::{Reader, Writer};
 
@@ -193,7 +194,7 @@ fn an_outsider_has_no_link_with_a_node_without_a_key() {
             matches!(outcome, Err(HandshakeError::RefusedBy(HandshakeRefusal::Unknown))),
             "{outcome:?} with pass {pass}"
         );
-        assert_eq!(stream.read(&mut [0; 64]).expect("an end"), 0, "the connection is closed");
+        assert_eq!(stream.receive(&mut [0; 64]).expect("an end"), 0, "the connection is closed");
     }
 }
 
@@ -205,7 +206,10 @@ fn one_host_cannot_have_all_handshakes_nor_hold_them() {
         .collect();
     for mut stream in idle {
         stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
-        assert!(matches!(stream.read(&mut [0; 8]), Ok(0) | Err(_)), "nothing is said to silence");
+        assert!(
+            matches!(stream.receive(&mut [0; 8]), Ok(0) | Err(_)),
+            "nothing is said to silence"
+        );
     }
     let mut client: Client = node.client();
     assert_eq!(client.ask("get a"), "END");

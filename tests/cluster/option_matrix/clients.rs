@@ -1,9 +1,10 @@
 //! One minimal client per protocol for the option matrix.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use ringlane_harness::Receive;
 use ringlane_harness::resp::command;
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::opcode::request_flags::DETAILS;
@@ -273,7 +274,7 @@ impl Speaker {
 
     fn more(&mut self) -> Result<(), String> {
         let mut chunk = [0; 64 << 10];
-        match self.stream.read(&mut chunk) {
+        match self.stream.receive(&mut chunk) {
             Ok(0) => Err("closed instead of an answer".into()),
             Ok(bytes) => {
                 self.received.extend_from_slice(&chunk[..bytes]);

@@ -1,10 +1,10 @@
 //! Pub/Sub attacks: subscribers that do not read, and too many subscriptions.
 
-use std::io::Read;
 use std::net::TcpStream;
 use std::time::Duration;
 
 use ringlane_harness::Noise;
+use ringlane_harness::Receive;
 use ringlane_harness::resp::command;
 
 use super::scene::{Attack, Scene, Setup};
@@ -67,7 +67,7 @@ fn is_closed(mut stream: &TcpStream) -> bool {
     stream.set_read_timeout(Some(Duration::from_secs(5))).expect("above zero");
     let mut chunk = vec![0; 1 << 20];
     loop {
-        match stream.read(&mut chunk) {
+        match stream.receive(&mut chunk) {
             Ok(0) => return true,
             Ok(_) => {}
             Err(error) => return error.kind() == std::io::ErrorKind::ConnectionReset,

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlane_harness::{Noise, judges};
+use ringlane_harness::{Noise, Receive, judges};
 
 use super::scene::{Attack, Scene, Setup};
 use super::traffic::push;
@@ -29,7 +29,7 @@ fn crowd(scene: &Scene, _: &mut Noise) {
         let (mut served, mut refused) = (0, 0);
         for stream in &mut streams {
             let mut reply = [0; 256];
-            match stream.read(&mut reply) {
+            match stream.receive(&mut reply) {
                 Ok(bytes) if reply[..bytes].starts_with(b"VALUE") => served += 1,
                 _ => refused += 1,
             }

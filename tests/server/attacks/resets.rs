@@ -6,6 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use ringlane_harness::Noise;
+use ringlane_harness::Receive;
 
 use super::scene::{Attack, Scene, Setup, reset};
 use super::traffic::{classic, push};
@@ -94,7 +95,7 @@ fn half_closed(scene: &Scene, _: &mut Noise) {
             let mut chunk = vec![0; 256 << 10];
             // A reset is an end as well; a timeout is none.
             loop {
-                match stream.read(&mut chunk) {
+                match stream.receive(&mut chunk) {
                     Ok(0) => break,
                     Ok(_) => {}
                     Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => break,

@@ -15,7 +15,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlane_harness::{Client, Noise, Server, free_port, free_ports, judges, private_file};
+use ringlane_harness::{
+    Client, Noise, Receive, Server, free_port, free_ports, judges, private_file,
+};
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::{Opcode, Topology};
 use socket2::{Domain, SockRef, Socket, Type};
@@ -184,7 +186,7 @@ impl Scene {
         let pipe = (setup == Setup::DeafLog).then(|| {
             // Without what was said at the start it holds exactly this much.
             rustix::io::ioctl_fionbio(&reader, true).expect("a pipe");
-            while reader.read(&mut [0; 4096]).is_ok_and(|count| count > 0) {}
+            while reader.receive(&mut [0; 4096]).is_ok_and(|count| count > 0) {}
             full.write_all(&[b' '; 64 << 10]).expect("a pipe holds 64 KiB");
             reader
         });
@@ -457,7 +459,7 @@ fn hello(address: SocketAddr) -> Vec<u8> {
             return response.value.to_vec();
         }
         let mut chunk = [0; 4096];
-        let bytes = stream.read(&mut chunk).expect("an answer");
+        let bytes = stream.receive(&mut chunk).expect("an answer");
         assert!(bytes > 0, "closed instead of an answer");
         received.extend_from_slice(&chunk[..bytes]);
     }

@@ -1,9 +1,9 @@
 //! Tests client commands that read a node's configuration file, and `check` beside that node.
 
-use std::io::{Read, Write};
+use std::io::Write;
 
 use ringlane_harness::authority::Authority;
-use ringlane_harness::{ringlane_by, scratch_dir};
+use ringlane_harness::{Receive, ringlane_by, scratch_dir};
 
 use super::*;
 
@@ -98,7 +98,7 @@ fn first_request(config: &str, words: &str, flag: &str) -> String {
     command.env("RINGLANE_CONFIG", config).args(words.split(' ')).args([flag, &address]);
     let _client = Process::spawn(&mut command);
     let (mut socket, mut request) = (listener.accept().unwrap().0, [0; 4096]);
-    let length = socket.read(&mut request).unwrap();
+    let length = socket.receive(&mut request).unwrap();
     let _ = socket.write_all(b"ERROR\r\n");
     String::from_utf8_lossy(&request[..length]).into()
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use ringlane_harness::{Client, PATIENCE, resp};
+use ringlane_harness::{Client, PATIENCE, Receive, resp};
 use ringlane_protocol::compact::client::{Frame, ResponseFrame};
 use ringlane_protocol::compact::{Opcode, Push, Status, hello_value};
 
@@ -104,7 +104,7 @@ impl<S: Read + Write> Wire<S> {
             return;
         }
         let mut chunk = [0; 4096];
-        let bytes = self.stream.read(&mut chunk).expect("a frame in time");
+        let bytes = self.stream.receive(&mut chunk).expect("a frame in time");
         assert!(bytes > 0, "closed instead of a frame");
         self.received.extend_from_slice(&chunk[..bytes]);
     }
