@@ -19,29 +19,42 @@ use crate::layout::{COUNT_BYTES, SCORE_BYTES, WIDE_PACKED_BYTES_MAX, member, sco
 const PREFIXED_BYTES_MAX: usize = 253;
 /// The score and the prefix of such a member in the plain form.
 const HEAD_BYTES: usize = SCORE_BYTES + 1;
+/// The bytes that an element with a short member is copied in, with whatever follows it.
+const WINDOW_BYTES: usize = HEAD_BYTES + STEP;
+
+/// The integer that a score stands for, if it is a whole number below 2^51. A cast would saturate, which
+/// takes several times as long.
+#[inline(always)]
+fn rounded(score: f64) -> i64 {
+    /// Between this and its neighbouring powers of two, doubles are one apart.
+    const SHIFT: f64 = (3_u64 << 51) as f64;
+    (score + SHIFT).to_bits().wrapping_sub(SHIFT.to_bits()).cast_signed()
+}
 
 /// Chooses the widths for the elements of `plain`. `None` if they would save nothing.
 fn widths_of(elements: &[u8]) -> Option<Even> {
     let length = member(elements).len();
     let mut magnitudes = 0;
-    let mut are_whole = true;
-    let mut are_even = (1..=STEP).contains(&length);
+    // The bits in which some score differs from its integer, and some length from the first.
+    let mut inexact = 0;
+    let mut uneven = 0;
     let mut rest = elements;
     while let Some((head, tail)) = rest.split_first_chunk::<HEAD_BYTES>() {
         let score = score(head);
         let bytes = usize::from(head[SCORE_BYTES]);
-        let whole = score as i64;
+        let whole = rounded(score);
         // The comparison of bits keeps a negative zero.
-        are_whole &= (whole as f64).to_bits() == score.to_bits();
+        inexact |= (whole as f64).to_bits() ^ score.to_bits();
         magnitudes |= whole ^ whole >> 63;
-        are_even &= bytes == length;
+        uneven |= bytes ^ length;
         if bytes > PREFIXED_BYTES_MAX {
             return None;
         }
         rest = &tail[bytes..];
     }
     let needed = (i64::BITS - magnitudes.leading_zeros()) as usize / 8 + 1;
-    let second = if are_whole { needed.min(SCORE_BYTES) } else { SCORE_BYTES };
+    let second = if inexact == 0 { needed.min(SCORE_BYTES) } else { SCORE_BYTES };
+    let are_even = uneven == 0 && (1..=STEP).contains(&length);
     (are_even || second < SCORE_BYTES)
         .then_some(Even { first: if are_even { length } else { 0 }, second })
 }
@@ -52,61 +65,93 @@ pub(crate) fn compact(plain: &[u8], packed: &mut Vec<u8>) -> bool {
     let Some(widths) = Some(elements).filter(|it| !it.is_empty()).and_then(widths_of) else {
         return false;
     };
-    let Even { first, second } = widths;
-    packed.clear();
-    packed.extend_from_slice(&widths.header());
-    let mut rest = elements;
-    while let Some((head, tail)) = rest.split_first_chunk::<HEAD_BYTES>() {
-        let score = score(head);
-        let bits = if second == SCORE_BYTES { score.to_bits() } else { score as i64 as u64 };
-        let length = head[SCORE_BYTES];
-        append::<SCORE_BYTES>(packed, &bits.to_le_bytes(), second);
-        if first == 0 {
-            packed.push(length);
-        }
-        append::<STEP>(packed, tail, length.into());
-        rest = &tail[length.into()..];
-    }
+    packed.resize(plain.len() + WINDOW_BYTES, 0);
+    packed[..COUNT_BYTES].copy_from_slice(&widths.header());
+    let out = &mut packed[COUNT_BYTES..];
+    let unused = match widths.second {
+        SCORE_BYTES => narrow(elements, widths, f64::to_bits, out),
+        _ => narrow(elements, widths, |score| rounded(score).cast_unsigned(), out),
+    };
+    packed.truncate(packed.len() - unused);
     true
 }
 
-/// Appends the first `bytes` of `from`. Up to `N` of them take one copy of a fixed size, which needs no call.
+/// Writes `elements` to `out`, which is longer by a window. Returns the number of unused bytes.
 #[inline(always)]
-fn append<const N: usize>(to: &mut Vec<u8>, from: &[u8], bytes: usize) {
-    let end = to.len() + bytes;
-    match from.first_chunk::<N>() {
-        Some(chunk) if bytes <= N => to.extend_from_slice(chunk),
-        _ => to.extend_from_slice(&from[..bytes]),
+fn narrow(
+    mut elements: &[u8],
+    Even { first, second }: Even,
+    bits_of: impl Fn(f64) -> u64,
+    mut out: &mut [u8],
+) -> usize {
+    let second = second.min(SCORE_BYTES);
+    let start = second + usize::from(first == 0);
+    while let Some((head, tail)) = elements.split_first_chunk::<HEAD_BYTES>() {
+        let length = usize::from(head[SCORE_BYTES]);
+        let window = out.first_chunk_mut::<WINDOW_BYTES>().expect("it has one to spare");
+        window[..SCORE_BYTES].copy_from_slice(&bits_of(score(head)).to_le_bytes());
+        // Without prefixes, the member takes this place.
+        window[second] = head[SCORE_BYTES];
+        match tail.first_chunk::<STEP>() {
+            Some(chunk) if length <= STEP => window[start..start + STEP].copy_from_slice(chunk),
+            _ => out[start..start + length].copy_from_slice(&tail[..length]),
+        }
+        out = &mut out[start + length..];
+        elements = &tail[length..];
     }
-    to.truncate(end);
+    out.len()
 }
 
 /// Writes the plain form of `packed`. `None` if it is malformed.
 pub(crate) fn expand(packed: &[u8], plain: &mut Vec<u8>) -> Option<()> {
     let Even { first, second } = Even::of(packed)?;
     ((1..=SCORE_BYTES).contains(&second) && first <= STEP).then_some(())?;
-    let mut rest = &packed[COUNT_BYTES..];
-    let mut count = 0;
+    let start = second + usize::from(first == 0);
     let unused_bits = 64 - 8 * second;
-    plain.clear();
-    plain.extend_from_slice(&[0; COUNT_BYTES]);
-    while !rest.is_empty() {
-        let bits = match rest.first_chunk() {
-            Some(word) => u64::from_le_bytes(*word),
-            None => rest.iter().rfold(0, |sum, it| sum << 8 | u64::from(*it)),
-        };
-        rest = rest.get(second..)?;
+    let head_of = |window: &[u8; WINDOW_BYTES]| {
+        let bits = u64::from_le_bytes(*window.first_chunk().expect("it is longer"));
         let whole = (bits << unused_bits).cast_signed() >> unused_bits;
         let bits = if second == SCORE_BYTES { bits } else { (whole as f64).to_bits() };
-        let length = if first > 0 { first as u8 } else { *rest.split_off_first()? };
-        plain.extend_from_slice(&bits.to_le_bytes());
-        plain.push(length);
-        let behind = rest.get(length.into()..)?;
-        append::<STEP>(plain, rest, length.into());
+        (bits.to_le_bytes(), if first > 0 { first as u8 } else { window[second] })
+    };
+    let mut rest = &packed[COUNT_BYTES..];
+    let mut count = 0;
+    let mut end = COUNT_BYTES;
+    while !rest.is_empty() {
+        plain.resize(plain.len().max(end + 2 * rest.len() + WINDOW_BYTES), 0);
+        // Short members are copied with a fixed size, which needs no call.
+        let mut out = &mut plain[end..];
+        while let (Some(from), Some(to)) =
+            (rest.first_chunk(), out.first_chunk_mut::<WINDOW_BYTES>())
+            && let (score, length) = head_of(from)
+            && usize::from(length) <= STEP
+        {
+            to[..SCORE_BYTES].copy_from_slice(&score);
+            to[SCORE_BYTES] = length;
+            to[HEAD_BYTES..].copy_from_slice(&from[start..start + STEP]);
+            out = &mut out[HEAD_BYTES + usize::from(length)..];
+            rest = &rest[start + usize::from(length)..];
+            count += 1;
+        }
+        let unused = out.len();
+        end = plain.len() - unused;
+        if rest.is_empty() {
+            break;
+        }
+        let mut window = [0; WINDOW_BYTES];
+        window[..start].copy_from_slice(rest.get(..start)?);
+        let (score, length) = head_of(&window);
+        let (member, behind) = rest[start..].split_at_checked(length.into())?;
+        plain.resize(plain.len().max(end + HEAD_BYTES + member.len()), 0);
+        plain[end..end + SCORE_BYTES].copy_from_slice(&score);
+        plain[end + SCORE_BYTES] = length;
+        plain[end + HEAD_BYTES..][..member.len()].copy_from_slice(member);
+        end += HEAD_BYTES + member.len();
         rest = behind;
         count += 1;
     }
-    (plain.len() <= WIDE_PACKED_BYTES_MAX).then_some(())?;
+    plain.resize(end, 0);
+    (end <= WIDE_PACKED_BYTES_MAX).then_some(())?;
     plain[..COUNT_BYTES].copy_from_slice(&PackedForm::Plain.header(count));
     Some(())
 }
@@ -133,19 +178,30 @@ mod tests {
         assert_eq!(bytes_of(&[(0.0, 4), (128.0, 4)]), Some(2 * 6));
         assert_eq!(bytes_of(&[(1.0, 0), (1.8e12, 4)]), Some(2 * 7 + 4));
         assert_eq!(bytes_of(&[(-0.0, 4), (1.0, 4)]), Some(2 * 12));
+        assert_eq!(bytes_of(&[(-1.8e15, 4), (1.8e15, 4)]), Some(2 * 11));
+        assert_eq!(bytes_of(&[(f64::INFINITY, 4), (1.8e18, 4)]), Some(2 * 12));
         assert_eq!(bytes_of(&[(0.5, 3), (1.0, 4)]), None);
         assert_eq!(bytes_of(&[(1.0, 254)]), None);
+    }
+
+    #[test]
+    fn many_tiny_members_expand_into_a_used_buffer() {
+        let plain = plain_of(&[(1.0, 1); 300]);
+        let (mut packed, mut expanded) = (vec![9; 5000], vec![9; 10]);
+        assert!(compact(&plain, &mut packed));
+        assert_eq!((expand(&packed, &mut expanded), expanded), (Some(()), plain));
     }
 
     proptest! {
         #[test]
         fn what_was_compacted_expands_to_the_same_bytes(
             members in prop::collection::vec((any::<i64>(), 0..64, 0..300usize), 1..12),
+            bytes_max in prop::sample::select(&[3, 40, 300][..]),
             divisor in prop::sample::select(&[1.0, 1.0, 2.0, 0.0][..]),
             length in prop::option::of(0..40usize),
         ) {
             let member = |(bits, shift, bytes): &(i64, i32, usize)| {
-                ((bits >> shift | 1) as f64 / divisor, length.unwrap_or(*bytes))
+                ((bits >> shift | 1) as f64 / divisor, length.unwrap_or(bytes % bytes_max))
             };
             let plain = plain_of(&Vec::from_iter(members.iter().map(member)));
             let (mut packed, mut expanded) = (Vec::new(), Vec::new());
