@@ -11,7 +11,7 @@ use ringlane_types::PackedForm;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{Block, Blocks, Place};
-use crate::layout::{COUNT_BYTES, Layout, deadline, listed_before, text};
+use crate::layout::{COUNT_BYTES, Layout, deadline, listed_before, score, text};
 use crate::memory::{Memory, NoMemory};
 use fixed_width::Even;
 
@@ -63,6 +63,9 @@ pub(crate) struct Sequence {
     pub(crate) is_timed: bool,
     /// Whether the packed form may be sent to another node.
     pub(crate) is_replicated: bool,
+    /// No score in the blocks is higher. Known once an element has been appended, so that scores which
+    /// keep growing, such as times, need no search.
+    score_max: Option<f64>,
 }
 
 /// The lower bits of a hash, which a scan's position leaves out.
@@ -76,10 +79,16 @@ pub(crate) fn hash(name: &[u8], seed: u64) -> u64 {
 
 impl Sequence {
     pub(crate) fn new(layout: Layout) -> Self {
-        let packed = vec![0; COUNT_BYTES];
-        let blocks = Blocks::default();
-        let (is_index, is_timed, is_replicated) = (false, false, true);
-        Self { layout, packed, packed_count: 0, blocks, is_index, is_timed, is_replicated }
+        Self {
+            layout,
+            packed: vec![0; COUNT_BYTES],
+            packed_count: 0,
+            blocks: Blocks::default(),
+            is_index: false,
+            is_timed: false,
+            is_replicated: true,
+            score_max: None,
+        }
     }
 
     /// Creates an empty sequence that is to take the place of this one.
@@ -155,6 +164,7 @@ impl Sequence {
     }
 
     pub(crate) fn blocks_mut(&mut self) -> &mut Blocks {
+        self.score_max = None;
         &mut self.blocks
     }
 
@@ -234,6 +244,15 @@ impl Sequence {
     /// The number of elements in the blocks before the cursor's block.
     pub(crate) fn count_before(&self, cursor: Cursor) -> usize {
         if self.is_packed() { 0 } else { self.blocks.index_of(cursor.place) }
+    }
+
+    /// The end as [`Sequence::locate`] returns it, if all scores are known to be lower than `score`.
+    #[inline]
+    pub(crate) fn end_below(&self, score: f64) -> Option<(usize, Cursor)> {
+        (self.score_max? < score && !self.is_packed()).then(|| {
+            let end = self.end();
+            (self.blocks.get(end.place).count as usize, end)
+        })
     }
 
     /// Finds a boundary in the order, and returns the number of elements before it in its block,
@@ -425,7 +444,7 @@ impl Sequence {
         memory.bytes_mut(id)[..bytes.len()].copy_from_slice(bytes);
         let order = if bytes.is_empty() { 0 } else { self.layout.order(bytes) };
         let (count, bytes) = (self.packed_count as u32, bytes.len() as u32);
-        self.blocks.begin(Block { id, count, bytes, order });
+        self.blocks_mut().begin(Block { id, count, bytes, order });
         self.label(Place::default(), memory);
         (self.packed, self.packed_count) = (Vec::new(), 0);
         Ok(())
@@ -449,6 +468,11 @@ impl Sequence {
         }
         while !self.has_capacity(cursor.place, element.len(), memory) {
             cursor = self.make_space(cursor, element.len(), memory)?;
+        }
+        if self.layout == Layout::Ranked {
+            let others =
+                if cursor == self.end() { Some(f64::NEG_INFINITY) } else { self.score_max };
+            self.score_max = others.map(|others| others.max(score(element)));
         }
         self.splice(cursor, 0, element, memory);
         self.blocks.update(cursor.place, |block| block.count += 1);
@@ -518,6 +542,7 @@ impl Sequence {
         memory: &mut impl Memory,
     ) -> Result<(), NoMemory> {
         let Found { cursor, bytes } = *found;
+        self.score_max = None;
         if self.is_packed() {
             if element.len() <= bytes || self.stays_packed(element.len() - bytes) {
                 self.splice_packed(cursor.at..cursor.at + bytes, element);

@@ -459,3 +459,19 @@ fn a_long_command_does_in_slices_what_it_does_at_once() {
         }
     }
 }
+
+#[test]
+fn members_keep_their_order_among_scores_that_mostly_grow() {
+    use KeyCommand::*;
+    let set = &mut Bench::new(ValueType::SortedSet);
+    (0..600).for_each(|number| _ = set.ask(ZAdd, &format!("{number} m{number}")));
+    set.replies(&[
+        (ZAdd, "599 a", ":1"),
+        (ZRank, "a", ":599"),
+        (ZPopMax, "3", "*3 *2 m599 ,599 *2 a ,599 *2 m598 ,598"),
+        (ZAdd, "597.5 b 597.25 c 700 m0 650 d", ":3"),
+        (ZRange, "-5 -1", "*5 m597 c b d m0"),
+        (ZCount, "701 +inf", ":0"),
+        (ZCount, "-inf 701", ":601"),
+    ]);
+}

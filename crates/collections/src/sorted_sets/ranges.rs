@@ -48,6 +48,9 @@ impl Bound<'_> {
             Bound::Score(score, _) | Bound::Member(score, _) => (score, Some(score_order(score))),
             _ => (f64::NEG_INFINITY, None),
         };
+        if let Some(end) = set.end_below(value) {
+            return end;
+        }
         let is_block_before = |block: u64| match block.cmp(&order?) {
             Ordering::Equal => None,
             other => Some(other == Ordering::Less),
