@@ -13,7 +13,7 @@ const FLAG: &str = "-DLUA_USER_H=<metering.h>";
 fn main() -> io::Result<ExitCode> {
     let flags = env::var("CFLAGS").unwrap_or_default();
     if flags.ends_with(FLAG) {
-        lua_src::Build::new().opt_level("2").build(lua_src::Lua51).print_cargo_metadata();
+        lua_src::Build::new().opt_level("3").build(lua_src::Lua51).print_cargo_metadata();
         return Ok(ExitCode::SUCCESS);
     }
     writeln!(io::stdout(), "cargo::rerun-if-changed=src/lua/metering.h")?;

@@ -45,7 +45,9 @@ pub(crate) fn serve(meter: &Meter) {
             kept_bytes = meter.bytes();
         }
         if is_sound && meter.bytes() > 2 * kept_bytes + GARBAGE_BYTES {
-            let _ = state.as_mut().map(|state| state.enter(|lua| lua.collect_all()));
+            let collect =
+                |lua: &mut Lua<'_>| forget_arguments(lua).and_then(|()| lua.collect_all());
+            let _ = state.as_mut().map(|state| state.enter(collect));
             kept_bytes = meter.bytes();
         }
         if !is_sound || kept_bytes > meter.bytes_max() / KEPT_SHARE {
@@ -58,6 +60,10 @@ pub(crate) fn serve(meter: &Meter) {
 
 /// Runs a job and leaves the reply in the buffer. Fails if the job is halted.
 fn work(lua: &mut Lua<'_>, Job { code, task }: &Job) -> Fallible {
+    // A script replaces them, but a function may run for another user.
+    if code.is_library() {
+        forget_arguments(lua)?;
+    }
     let handler = lua.push_kept(kept::HANDLER)?;
     let compiled = match push_compiled(lua, code) {
         Ok(compiled) => compiled,
@@ -102,7 +108,12 @@ fn work(lua: &mut Lua<'_>, Job { code, task }: &Job) -> Fallible {
         }
         Err(other) => return Err(other),
     }
-    // Clears `KEYS` and `ARGV`, since the next function may run for another user.
+    Ok(())
+}
+
+/// Clears the `KEYS` and `ARGV` that the last script has left.
+fn forget_arguments(lua: &mut Lua<'_>) -> Fallible {
+    let globals = lua.push_kept(kept::GLOBALS)?;
     for name in [kept::KEYS, kept::ARGV] {
         lua.push_kept(name)?;
         lua.push_nil()?;
