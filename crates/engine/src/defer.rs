@@ -270,7 +270,7 @@ impl Engine {
             *reply_limit = ReplyLimit(COPIED_BYTES_MAX);
         }
         let mut failure = Failure::default();
-        self.storage.execute_standalone(request, now, |response| match response {
+        self.storage.execute(request, now, |response| match response {
             Response::ReplyTooLarge { value_bytes, .. } => {
                 Self::defer(
                     &self.router,
@@ -525,7 +525,7 @@ impl Engine {
         let request = &self.router.mapped(&request).with_reply_limit(reply_limit);
         let may_pin = self.storage.shard.may_pin();
         let mut failure = Failure::default();
-        self.storage.execute_standalone(request, now, |response| {
+        self.storage.execute(request, now, |response| {
             let completion = Completion::Response(match response {
                 &Response::ReplyTooLarge { value_bytes, .. } => {
                     &Response::ReplyTooLarge { value_bytes, request: &deferred.request }

@@ -9,6 +9,7 @@ use arrayvec::ArrayVec;
 
 use crate::defer::{COPIED_BYTES_MAX, Copied};
 use crate::output::write_reply;
+use crate::storage::STANDALONE;
 use crate::{
     BATCH, Batch, BoundedOutput, Engine, LoadingState, Outbox, ParsedRequest, WORK_WEIGHT, quantum,
 };
@@ -72,17 +73,22 @@ impl Engine {
         // A value cannot be sent from its item, which only its own core may pin.
         let limit = request.operation.reply_limit();
         let former = limit.map(|limit| std::mem::replace(limit, ReplyLimit(COPIED_BYTES_MAX)));
-        let shard = &mut neighbour.storage.shard;
-        let before = shard.work();
-        let response = shard.execute(request, now);
-        if let Response::ReplyTooLarge { value_bytes, .. } = response {
+        let before = neighbour.storage.shard.work();
+        let mut long_bytes = None;
+        neighbour.storage.execute_here::<STANDALONE>(request, now, true, |response| {
+            if let Response::ReplyTooLarge { value_bytes, .. } = response {
+                long_bytes = Some(*value_bytes);
+                return;
+            }
+            self.commands.call(&reply_context.form);
+            self.commands.end_with(&reply_context.form, response);
+            write_reply(reply_context, response, pipeline, now, &mut Copied(out));
+        });
+        if let Some(value_bytes) = long_bytes {
             *request.operation.reply_limit().expect("only these are put off") = former?;
             let asked = (&*request, &*reply_context, *owner);
             return self.copy_from_neighbour(asked, value_bytes, now, out, outbox);
         }
-        self.commands.call(&reply_context.form);
-        self.commands.end_with(&reply_context.form, &response);
-        write_reply(reply_context, &response, pipeline, now, &mut Copied(out));
         neighbour.traffic.served += 1;
         Some(neighbour.storage.shard.work().wrapping_sub(before))
     }
@@ -105,10 +111,11 @@ impl Engine {
         (is_plain && fits && outbox.reserve(value_bytes as usize, Claim::Usual)).then_some(())?;
         let neighbour = outbox.neighbour(owner, false)?;
         neighbour.traffic.served += 1;
-        let response = neighbour.storage.shard.execute(request, now);
-        self.commands.call(&reply_context.form);
-        self.commands.end_with(&reply_context.form, &response);
-        encode(reply_context, &response, now, &mut Copied(out));
+        neighbour.storage.execute(request, now, |response| {
+            self.commands.call(&reply_context.form);
+            self.commands.end_with(&reply_context.form, response);
+            encode(reply_context, response, now, &mut Copied(out));
+        });
         Some(quantum::of_input(value_bytes as usize) / WORK_WEIGHT)
     }
 }

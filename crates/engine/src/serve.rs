@@ -220,7 +220,7 @@ impl Engine {
             );
             return Outcome::Pending;
         }
-        self.storage.execute_standalone(request, now, reply);
+        self.storage.execute(request, now, reply);
         Outcome::Ready
     }
 
@@ -242,7 +242,7 @@ impl Engine {
         let operation =
             Operation::Call(Call { reply_limit, ..Call::new(function, Arguments(b"")) });
         let request = Request { key: key.bytes, hash, operation };
-        self.storage.execute_standalone(&request, now, reply);
+        self.storage.execute(&request, now, reply);
     }
 
     /// Removes a slice of the expired fields of hashes. Returns whether more are left.

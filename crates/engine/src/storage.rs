@@ -70,7 +70,7 @@ impl Storage {
 
     /// Like `execute_here`, for callers that do not know the mode at compile time.
     #[inline]
-    pub(super) fn execute_standalone(
+    pub(super) fn execute(
         &mut self,
         request: &Request<'_>,
         now: Instant,

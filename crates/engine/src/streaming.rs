@@ -442,10 +442,11 @@ impl Engine {
                 && let Some(neighbour) = self.free_neighbour(owner, &request, outbox)
             {
                 neighbour.traffic.served += 1;
-                let response = neighbour.storage.shard.execute(&request, now);
-                let failure =
-                    pipeline.complete(sequence, Completion::Response(&response), now, out);
-                return self.commands.end(failure);
+                return neighbour.storage.execute(&request, now, |response| {
+                    let failure =
+                        pipeline.complete(sequence, Completion::Response(response), now, out);
+                    self.commands.end(failure);
+                });
             }
             self.storage.hooks.record_awaited(sequence, &request);
             if arrived.order.is_serial() {

@@ -47,7 +47,7 @@ impl Storage {
         }
         self.shard.count_reads(asked.counts_reads);
         let mut yields = false;
-        self.execute_standalone(&asked.request, now, |response| match response {
+        self.execute(&asked.request, now, |response| match response {
             Response::ReplyTooLarge { value_bytes: NEEDS_SLICES.., .. } => yields = true,
             _ => reply(response),
         });
