@@ -14,6 +14,7 @@ pub(crate) fn is(word: &[u8], option: &str) -> bool {
 }
 
 /// Returns the next argument, or a syntax error if there is none.
+#[inline]
 pub(crate) fn word<'b>(arguments: &mut Arguments<'b>) -> Step<&'b [u8]> {
     arguments.next().ok_or(SYNTAX)
 }

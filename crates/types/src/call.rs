@@ -151,7 +151,7 @@ macro_rules! functions {
             }
 
             /// Whether the command has any of these flags.
-            #[inline]
+            #[inline(always)]
             const fn is(self, any: u8) -> bool {
                 let extent = match self {
                     $(Self::$variant => 0 $(| $extent)?,)*

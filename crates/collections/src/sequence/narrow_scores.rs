@@ -32,6 +32,7 @@ fn rounded(score: f64) -> i64 {
 }
 
 /// Chooses the widths for the elements of `plain`. `None` if they would save nothing.
+#[inline(never)]
 fn widths_of(elements: &[u8]) -> Option<Even> {
     let length = member(elements).len();
     let mut magnitudes = 0;
@@ -77,7 +78,7 @@ pub(crate) fn compact(plain: &[u8], packed: &mut Vec<u8>) -> bool {
 }
 
 /// Writes `elements` to `out`, which is longer by a window. Returns the number of unused bytes.
-#[inline(always)]
+#[inline(never)]
 fn narrow(
     mut elements: &[u8],
     Even { first, second }: Even,

@@ -225,6 +225,7 @@ impl<'b> ProgramCall<'b> {
 
     /// Returns the arguments from the first source on, the distance between two sources, and
     /// their maximum number.
+    #[inline]
     pub fn source_list(self) -> (Arguments<'b>, usize, usize) {
         let (mut rest, (sources, target)) = (self.arguments, self.kind.keys());
         if target == Target::First {
@@ -250,6 +251,7 @@ impl<'b> ProgramCall<'b> {
     }
 
     /// The key that gets the result.
+    #[inline]
     pub fn target(self) -> Option<&'b [u8]> {
         match self.kind.keys().1 {
             Target::None => None,

@@ -158,11 +158,12 @@ impl Engine {
         .run(InlineScript { host, runner: &mut runner }, &mut executor);
         session.spend(spent);
         if has_finished {
-            let outcome = further_need(&executor.reply()).map_or(Ok(()), Err);
+            let result = executor.reply();
+            let outcome = further_need(&result).map_or(Ok(()), Err);
             if outcome.is_ok() {
                 self.reply_to_script(
                     session,
-                    ScriptReply::local(form, executor.reply()),
+                    ScriptReply::local(form, result),
                     context,
                     out,
                     outbox,

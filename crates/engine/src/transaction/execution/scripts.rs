@@ -84,10 +84,10 @@ impl Planner<'_> {
             may_publish,
             cores: 0,
         };
-        let cores = self.script_keys(&call).map(|key| self.router.core_of(key));
+        let bit_of = |key| 1 << (self.router.core_of(key) % u64::BITS);
         call.cores = match scope {
             LockScope::Node => u64::MAX,
-            _ => cores.fold(0, |cores, core| cores | 1 << (core % u64::BITS)),
+            _ => self.script_keys(&call).fold(0, |cores, key| cores | bit_of(key)),
         };
         call
     }

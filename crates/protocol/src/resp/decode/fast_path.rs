@@ -25,6 +25,8 @@ enum Way {
     Key,
     /// [`on_string`](super::Invocation::on_string).
     String,
+    /// Not at all: the command is only queued on the fast path.
+    Queued,
 }
 
 impl Way {
@@ -38,6 +40,7 @@ impl Way {
             (Set | SetNx | SetEx | PSetEx | GetEx | Append | Incr | Decr | DecrBy, _) => {
                 Some(Self::String)
             }
+            (Publish, _) => Some(Self::Queued),
             // DUMP is followed by a pause step, which only the general path adds.
             (Dump, _) => None,
             (_, Some(function)) if keys.first == 1 && keys.last == 1 && !keys.are_movable() => {
@@ -243,13 +246,16 @@ impl RespDecoder {
                         context,
                     );
                 }
-                Way::EachKey => return self.next_slow(input, context),
+                Way::EachKey | Way::Queued => return self.next_slow(input, context),
                 Way::Key => call.on_key(),
                 Way::String => call.on_string(),
             };
             if let Ok(operation) = operation {
                 return request(key, operation, self.begin(command), consumed, context);
             }
+        }
+        if let Some(step) = self.next_bracket(input, context) {
+            return step;
         }
         if self.mode == Mode::Collecting
             && let Some(step) = self.next_to_collect(input, context)
@@ -259,12 +265,45 @@ impl RespDecoder {
         self.next_slow(input, context)
     }
 
+    /// Decodes MULTI or EXEC.
+    #[inline(always)]
+    fn next_bracket<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
+        let word = input.strip_prefix(b"*1\r\n$")?;
+        let is = |bytes: &[u8]| word.starts_with(bytes);
+        let (command, consumed) = match self.mode {
+            Mode::Any | Mode::Pushes if is(b"5\r\nMULTI\r\n") || is(b"5\r\nmulti\r\n") => {
+                (RespCommand::Multi, 15)
+            }
+            Mode::Collecting if is(b"4\r\nEXEC\r\n") || is(b"4\r\nexec\r\n") => {
+                (RespCommand::Exec, 14)
+            }
+            _ => return None,
+        };
+        if !self.is_unrestricted() || self.keys.is_some() || !self.port_has(command) {
+            return None;
+        }
+        self.save_for_undo();
+        self.begin(command);
+        let words = Words { count: 1, unfit: 0 };
+        let call = self.invocation(command, words, Arguments::default(), consumed, context);
+        Some(self.transaction(&call).unwrap_or_else(|refusal| Step::Reply {
+            consumed,
+            reply: error(&refusal, context),
+            skip: 0,
+        }))
+    }
+
+    /// Whether neither the client's rights nor an earlier command affect the next one.
+    #[inline(always)]
+    fn is_unrestricted(&self) -> bool {
+        self.limited_rights().is_none()
+            && !self.facts.has(Facts::CLIENT_FLAGS | Facts::PAUSES | Facts::WORDS_BEHIND)
+    }
+
     /// Queues a usual command between MULTI and EXEC.
     #[inline(never)]
     fn next_to_collect<'b>(&mut self, input: &'b [u8], context: &Context<'b>) -> Option<Step<'b>> {
-        if self.limited_rights().is_some()
-            || self.facts.has(Facts::CLIENT_FLAGS | Facts::PAUSES | Facts::WORDS_BEHIND)
-        {
+        if !self.is_unrestricted() {
             return None;
         }
         let Recognised { row, words, consumed, .. } = recognise(input)?;
@@ -360,6 +399,15 @@ mod tests {
                 let queued = command(spec.command.name.as_bytes(), &vec![&b"1"[..]; words]);
                 assert_both_ways_agree(&[command(b"MULTI", &[]), queued].concat());
             }
+        }
+    }
+
+    #[test]
+    fn multi_and_exec_mean_the_same_on_either_way() {
+        let names: [&[u8]; 6] = [b"MULTI", b"multi", b"exec", b"eXec", b"EXECS", b"PING"];
+        for (first, second) in names.iter().flat_map(|first| names.map(|second| (first, second))) {
+            let input = [first, second, b"EXEC"].map(|name| command(name, &[])).concat();
+            (1..=input.len()).for_each(|end| assert_both_ways_agree(&input[..end]));
         }
     }
 

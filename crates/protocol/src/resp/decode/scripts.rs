@@ -28,7 +28,7 @@ impl RespCommand {
     }
 
     /// The keys that a script call declares, except the empty ones that clients pass as fillers.
-    #[inline]
+    #[inline(always)]
     pub fn script_keys(self, arguments: Arguments<'_>) -> impl Iterator<Item = &[u8]> + Clone {
         let mut rest = arguments;
         rest.next();
