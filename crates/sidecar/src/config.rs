@@ -192,7 +192,7 @@ impl Config {
             slot,
         };
         let rejects = Name::qualified(file.rejects.as_deref().unwrap_or("ringlane_rejects"));
-        Ok(Self {
+        let mut config = Self {
             cache: cache.map_err(|error| format!("cache: {error}"))?,
             database,
             rejects: rejects.map_err(|error| format!("rejects: {error}"))?,
@@ -203,7 +203,12 @@ impl Config {
             connections: count("connections", file.connections.unwrap_or(4), 1000)? as usize,
             mappings,
             following,
-        })
+        };
+        config.database.tracks_primary = config.follows_changes();
+        if let Some(replication) = &mut config.following.database {
+            replication.tracks_primary = true;
+        }
+        Ok(config)
     }
 
     /// The connection for logical replication, and for changing the publication.

@@ -13,8 +13,9 @@ use futures_util::future::join;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row, SimpleQueryMessage, Statement};
 
-use crate::connector::{Connector, Route, SocketTask};
+use crate::connector::{Connected, Connector, Route, SocketTask};
 use crate::failure::{Failure, Kind};
+use crate::primary::{Candidate, Standing, Tracker};
 use crate::retry::within;
 use crate::role::Role;
 
@@ -79,6 +80,8 @@ pub struct Connection {
     client: Client,
     _socket: SocketTask,
     role: Role,
+    candidate: Option<Candidate>,
+    pub primary: Tracker,
     pub limits: Limits,
     pub is_pooled: bool,
     /// Whether transactions were serializable by default when it was opened.
@@ -89,7 +92,11 @@ pub struct Connection {
 impl Connection {
     pub async fn open(connector: &Connector, limits: Limits) -> Result<Self, Failure> {
         let options = format!("-c {}", limits.settings().join(" -c "));
-        let (client, socket, route) = connector.connect(&options).await?;
+        let Connected { client, socket, route, candidate } = connector.connect(&options).await?;
+        let role = match candidate.as_ref().map(|it| it.standing) {
+            Some(Standing::Writable) => Role::StillWritable,
+            _ => connector.role,
+        };
         let asked = async { Ok(client.simple_query(PROPERTIES).await?) };
         let replies = within(connector.timeout(), asked).await?;
         let property = |column: usize| {
@@ -101,7 +108,9 @@ impl Connection {
         Ok(Self {
             client,
             _socket: socket,
-            role: connector.role,
+            role,
+            candidate,
+            primary: connector.primary.clone(),
             limits,
             is_pooled: property(0) != Some("t"),
             is_serializable: property(1) == Some("serializable"),
@@ -110,22 +119,36 @@ impl Connection {
     }
 
     /// Executes `work`, but fails as in an outage if the server no longer fits
-    /// `target_session_attrs`. On a direct connection, that check costs no round trip.
+    /// `target_session_attrs`, or is no longer the [primary](crate::primary). On a direct
+    /// connection, that check costs no round trip.
     pub async fn in_role<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let check = within(self.limits.reply(), self.role.check(&self.client));
-        if self.is_pooled {
+        let result = if self.is_pooled {
             check.await?;
-            return work.await;
+            work.await
+        } else {
+            let (checked, result) = join(check, work).await;
+            checked.and(result)
+        };
+        if self.is_left() {
+            return Err(Failure::new(
+                Kind::Outage,
+                "new connections no longer lead to this server",
+            ));
         }
-        let (checked, result) = join(check, work).await;
-        checked.and(result)
+        result
     }
 
+    /// Whether it is of no further use.
     pub fn is_closed(&self) -> bool {
-        self.client.is_closed()
+        self.client.is_closed() || self.is_left()
+    }
+
+    fn is_left(&self) -> bool {
+        self.candidate.as_ref().is_some_and(|it| !self.primary.is_primary(it))
     }
 
     /// Executes `work` under the time limits, in one transaction.

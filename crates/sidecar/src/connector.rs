@@ -10,8 +10,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use tokio::net::lookup_host;
-use tokio::task::AbortHandle;
+use tokio::runtime::Handle;
+use tokio::task::{AbortHandle, yield_now};
 use tokio_postgres::config::{self, LoadBalanceHosts, SslMode};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Error, NoTls};
@@ -19,6 +21,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::conninfo::{Environment, Parameters, find_password, read_password_file};
 use crate::failure::{Failure, Kind};
+use crate::primary::{Candidate, Standing, Tracker, Writable, timeline};
 use crate::retry::{warn_rarely, within};
 use crate::role::Role;
 use crate::tls::{self, Verification};
@@ -36,6 +39,9 @@ pub struct Connector {
     hosts: Vec<Host>,
     tls: Option<MakeRustlsConnect>,
     pub role: Role,
+    /// Whether connections must lead to the current primary, whatever `role` allows.
+    pub tracks_primary: bool,
+    pub primary: Tracker,
     /// The routes that have not replied within the last [`SILENCE_KEPT`], and when.
     silences: Mutex<Vec<(Route, Instant)>>,
 }
@@ -66,12 +72,39 @@ pub struct Endpoint {
     pub timeout: Duration,
 }
 
+pub struct Connected {
+    pub client: Client,
+    pub socket: SocketTask,
+    pub route: Route,
+    /// `None` without [`Connector::tracks_primary`].
+    pub candidate: Option<Candidate>,
+}
+
+impl Connected {
+    /// Without a candidate, no other server is better.
+    fn standing(&self) -> Standing {
+        self.candidate.as_ref().map_or(Standing::Writable, |it| it.standing)
+    }
+
+    /// The better of two connections, or else the earlier one.
+    fn or_earlier(self, earlier: Option<Self>) -> Self {
+        earlier.filter(|it| it.standing() >= self.standing()).unwrap_or(self)
+    }
+}
+
 /// The task of a client's socket. Dropping it closes the connection, even during a statement.
 pub struct SocketTask(AbortHandle);
 
 impl Drop for SocketTask {
     fn drop(&mut self) {
-        self.0.abort();
+        let task = self.0.clone();
+        let Ok(runtime) = Handle::try_current() else { return task.abort() };
+        // In one turn, the task of an idle client says goodbye. Servers log a connection that ends
+        // without that.
+        runtime.spawn(async move {
+            yield_now().await;
+            task.abort();
+        });
     }
 }
 
@@ -132,7 +165,8 @@ impl Connector {
             Err(error) => return Err(format!("database: {error}")),
         };
         let hosts = hosts(parameters, modes, environment).ok_or(INVALID)?;
-        Ok(Self { hosts, tls, role, silences: Mutex::default() })
+        let primary = Tracker::default();
+        Ok(Self { hosts, tls, role, tracks_primary: false, primary, silences: Mutex::default() })
     }
 
     /// The limit for connecting to one address and logging in.
@@ -140,7 +174,7 @@ impl Connector {
         self.hosts[0].config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT)
     }
 
-    /// Whether a former primary among several hosts would still fit once it is read-only.
+    /// Whether a read-only former primary would fit at start, while no other host replies.
     pub fn may_keep_former_primary(&self) -> bool {
         self.hosts.len() > 1 && !matches!(self.role, Role::ReadWrite)
     }
@@ -154,11 +188,20 @@ impl Connector {
         Endpoint { config, tls: self.tls.clone(), timeout: self.timeout() }
     }
 
-    /// Returns a client, the task of its socket, and its route. `options` are added to the startup
-    /// message, unless the host refuses them.
-    pub async fn connect(&self, options: &str) -> Result<(Client, SocketTask, Route), Failure> {
+    /// `options` are added to the startup message, unless the host refuses them.
+    pub async fn connect(&self, options: &str) -> Result<Connected, Failure> {
+        let connected = self.search(options).await?;
+        if let Some(candidate) = &connected.candidate {
+            self.primary.adopt(candidate)?;
+        }
+        Ok(connected)
+    }
+
+    /// Finds the first server that fits, or with [`Self::tracks_primary`] the first of the best.
+    async fn search(&self, options: &str) -> Result<Connected, Failure> {
         let mut failures = Vec::new();
         let mut postponed = Vec::new();
+        let mut best = None;
         for host in self.balanced((0..self.hosts.len()).collect()) {
             let routes = within(self.timeout(), self.routes(host)).await;
             let routes = routes.map_err(|failure| failures.push((host, failure)));
@@ -168,16 +211,23 @@ impl Connector {
                     continue;
                 }
                 match self.connect_by(route, options).await {
-                    Ok(connected) => return Ok(connected),
+                    Ok(found) if found.standing() == Standing::Writable => return Ok(found),
+                    Ok(found) => best = Some(found.or_earlier(best)),
                     Err(failure) => failures.push((host, failure)),
                 }
             }
         }
         for route in postponed {
+            if best.as_ref().is_some_and(|it| it.standing() > Standing::Standby) {
+                break;
+            }
             match self.connect_by(route, options).await {
-                Ok(connected) => return Ok(connected),
+                Ok(found) => best = Some(found.or_earlier(best)),
                 Err(failure) => failures.push((route.host, failure)),
             }
+        }
+        if let Some(best) = best {
+            return Ok(best);
         }
         let named = failures.into_iter().map(|(host, failure)| match self.hosts.len() {
             1 => failure,
@@ -185,6 +235,24 @@ impl Connector {
         });
         let all = named.reduce(|earlier, failure| failure.of(format_args!("{earlier}; then")));
         Err(all.unwrap_or_else(|| Failure::new(Kind::Outage, "the host has no address")))
+    }
+
+    /// Asks all addresses at once whether the primary has a [rival](crate::primary).
+    pub async fn compare_servers(&self) {
+        let hosts = (0..self.hosts.len()).map(|host| within(self.timeout(), self.routes(host)));
+        let mut routes = Vec::from_iter(join_all(hosts).await.into_iter().flatten().flatten());
+        if routes.len() == 1 {
+            routes.clear();
+        }
+        let servers = join_all(routes.into_iter().map(|route| self.writable_at(route))).await;
+        self.primary.compare(&Vec::from_iter(servers.into_iter().flatten()));
+    }
+
+    async fn writable_at(&self, route: Route) -> Option<Writable<'_>> {
+        let connected = self.connect_by(route, "").await.ok()?;
+        let candidate = connected.candidate.filter(|it| it.standing == Standing::Writable)?;
+        let timeline = within(self.timeout(), timeline(&connected.client)).await.ok()?;
+        Some(Writable { host: &self.hosts[route.host].name, candidate, timeline })
     }
 
     /// Shuffles hosts or addresses, if `load_balance_hosts` asks for that.
@@ -217,16 +285,12 @@ impl Connector {
     }
 
     /// Connects to one address within the time limit, and checks the role of its server.
-    async fn connect_by(
-        &self,
-        route: Route,
-        options: &str,
-    ) -> Result<(Client, SocketTask, Route), Failure> {
+    async fn connect_by(&self, route: Route, options: &str) -> Result<Connected, Failure> {
         let began = Instant::now();
         let work = async {
-            let connected = self.negotiate(route, options).await?;
-            self.role.check(&connected.0).await?;
-            Ok(connected)
+            let (client, socket, route) = self.negotiate(route, options).await?;
+            let candidate = self.examine(&client).await?;
+            Ok(Connected { client, socket, route, candidate })
         };
         let result = within(self.timeout(), work).await;
         let mut silences = self.silences.lock().expect("no thread panics with the lock");
@@ -237,6 +301,20 @@ impl Connector {
             warn_rarely!("the database host {name} has not replied within {:?}", self.timeout());
         }
         result
+    }
+
+    /// Fails as in an outage unless the server fits.
+    async fn examine(&self, client: &Client) -> Result<Option<Candidate>, Failure> {
+        if !self.tracks_primary {
+            return self.role.check(client).await.map(|()| None);
+        }
+        let candidate = Candidate::read(client).await?;
+        let admitted = self.primary.admit(&candidate);
+        if admitted.is_err() {
+            self.primary.reject(&candidate);
+        }
+        self.role.check(client).await.and(admitted)?;
+        Ok(Some(candidate))
     }
 
     /// Logs in, if necessary with the other TLS mode.

@@ -49,6 +49,8 @@ use crate::retry::{Backoff, warn_rarely};
 
 /// The longest pause between two attempts to start a stream, or to repair the publication.
 const RESTART_MAX: Duration = Duration::from_secs(1);
+/// The longest pause between two checks of where a new connection leads.
+const PROBE_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// What the stream of changes shares with the rest of the sidecar.
 #[derive(Default)]
@@ -66,6 +68,11 @@ impl Follower {
             return std::future::pending().await;
         }
         let mut backoff = Backoff::up_to(RESTART_MAX);
+        let mut departures = config.database.primary.departures();
+        let drop_all = || {
+            let prefixes = config.followed().map(|(prefix, _)| prefix);
+            self.status.send_replace(Status::dropping(prefixes));
+        };
         loop {
             tokio::select! {
                 Err(failure) = stream::follow(config, &self.slot, &self.nodes, &self.status) => {
@@ -79,8 +86,13 @@ impl Follower {
                     }
                 }
                 () = self.restarts.notified() => {
-                    let prefixes = config.followed().map(|(prefix, _)| prefix);
-                    self.status.send_replace(Status::dropping(prefixes));
+                    drop_all();
+                    backoff.reset();
+                }
+                // Even without the slot, this sidecar may have loaded that server's old rows.
+                _ = departures.changed() => {
+                    log::warn!("the primary has changed or restarted: dropping the prefixes");
+                    drop_all();
                     backoff.reset();
                 }
             }
@@ -97,6 +109,34 @@ impl Follower {
     /// Leaves no slot behind. Call it after [`Self::run`] was dropped.
     pub async fn stop(&self, config: &Config) {
         self.slot.cancel(config).await;
+    }
+}
+
+/// Keeps opening connections, since only a new one shows where a name, an address or a proxy leads
+/// now. The others [follow it](crate::primary).
+pub async fn probe(config: &Config) -> Infallible {
+    if !config.follows_changes() {
+        return std::future::pending().await;
+    }
+    let pause = PROBE_PAUSE_MAX.min(config.following.lag_max / 2);
+    let connect = async {
+        loop {
+            sleep(pause).await;
+            if let Err(failure) = config.database.connect("").await {
+                warn_rarely!("cannot check which server is the primary: {failure}");
+            }
+        }
+    };
+    // Apart from that, since it waits for each silent host.
+    let compare = async {
+        loop {
+            config.database.compare_servers().await;
+            sleep(pause).await;
+        }
+    };
+    tokio::select! {
+        never = connect => never,
+        never = compare => never,
     }
 }
 
@@ -135,6 +175,7 @@ pub async fn publish(config: &Config) -> Result<(), Failure> {
 /// Fails with all that keeps the changes from being streamed.
 pub async fn check_stream(config: &Config) -> Result<(), Failure> {
     let server = Server::open(config).await?;
+    config.database.compare_servers().await;
     let (mut problems, mut tables) = (Vec::new(), Vec::new());
     let streamed = async { server.position_for(&Source::open(config).await?).await };
     problems.extend(streamed.await.err().map(|failure| failure.to_string()));

@@ -19,6 +19,7 @@ mod lane;
 mod leader;
 mod link;
 mod parameter;
+mod primary;
 mod retry;
 mod role;
 mod schedule;

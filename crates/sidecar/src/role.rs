@@ -3,7 +3,7 @@
 //! libpq checks that only when it connects. A former primary can keep running with old rows, so the
 //! sidecar checks it again whenever it relies on what it reads.
 
-use tokio_postgres::{Client, SimpleQueryMessage};
+use tokio_postgres::{Client, SimpleQueryMessage, SimpleQueryRow};
 
 use crate::failure::{Failure, Kind};
 
@@ -18,6 +18,8 @@ pub enum Role {
     ReadWrite,
     ReadOnly,
     Primary,
+    /// For a connection of a sidecar that follows tables, whose server accepted writes at first.
+    StillWritable,
 }
 
 impl Role {
@@ -39,17 +41,28 @@ impl Role {
     pub async fn check(self, client: &Client) -> Result<(), Failure> {
         let (query, expected, misfit) = match self {
             Self::Any => return Ok(()),
-            Self::ReadWrite => (IS_READ_ONLY, "off", "is read-only"),
+            Self::ReadWrite | Self::StillWritable => (IS_READ_ONLY, "off", "is read-only"),
             Self::ReadOnly => (IS_READ_ONLY, "on", "is not read-only"),
             Self::Primary => (IS_STANDBY, "f", "is a standby"),
         };
-        let replies = client.simple_query(query).await;
-        let replies = replies.map_err(|error| Failure::new(Kind::Outage, Failure::from(error)))?;
-        let fits = |reply: &SimpleQueryMessage| matches!(reply, SimpleQueryMessage::Row(row) if row.get(0) == Some(expected));
-        if replies.iter().any(fits) {
+        if first_row(client, query).await?.get(0) == Some(expected) {
             return Ok(());
         }
-        let message = format!("the server {misfit}, which target_session_attrs does not allow");
-        Err(Failure::new(Kind::Outage, message))
+        let reason = match self {
+            Self::StillWritable => "and taken for a former primary",
+            _ => "which target_session_attrs does not allow",
+        };
+        Err(Failure::new(Kind::Outage, format_args!("the server {misfit}, {reason}")))
     }
+}
+
+/// Asks a server about itself. Every failure is an outage, so that another server is tried.
+pub async fn first_row(client: &Client, query: &str) -> Result<SimpleQueryRow, Failure> {
+    let replies = client.simple_query(query).await;
+    let replies = replies.map_err(|error| Failure::new(Kind::Outage, Failure::from(error)))?;
+    let row = replies.into_iter().find_map(|reply| match reply {
+        SimpleQueryMessage::Row(row) => Some(row),
+        _ => None,
+    });
+    row.ok_or_else(|| Failure::new(Kind::Outage, "a query has no result"))
 }

@@ -99,8 +99,8 @@ async fn check_database(config: &Arc<Config>, purpose: Purpose) -> Result<Vec<St
         if config.follows_changes() {
             if config.database.may_keep_former_primary() {
                 warn_rarely!(
-                    "database has several hosts: add target_session_attrs=read-write, or the old \
-                     rows of a former primary can be served without an alert"
+                    "database has several hosts: add target_session_attrs=read-write, or a sidecar \
+                     that starts while only a former primary replies serves its old rows"
                 );
             }
             match follow::check_loads(config).await {
@@ -185,6 +185,7 @@ async fn track(
     };
     tokio::select! {
         never = follower.run(&shared.config) => match never {},
+        never = follow::probe(&shared.config) => match never {},
         never = audit::run(shared, follower) => match never {},
         never = track_nodes(shared, &client, follower, nodes) => match never {},
     }

@@ -155,6 +155,7 @@ impl World {
         self.former = None;
         let standby = self.standby.insert(self.setup.start_standby());
         let url = failover_url(&[self.setup.query("SHOW port"), standby.query("SHOW port")]);
+        let url = url.replace("read-write", self.choose(&["read-write", "primary", "any"]));
         let rest = SETTINGS.to_owned() + &sections(&TABLES);
         self.setup.file = File::new("mix", self.setup.node.address(), &url, &rest);
         self.setup.sidecar = self.setup.file.serve(&[]);

@@ -1,0 +1,148 @@
+//! Keeps all connections of a sidecar that follows tables on the current primary.
+//!
+//! A former primary can keep running with old rows, and still fit `target_session_attrs`. Two rules
+//! leave it. A new connection takes the server with the best [`Standing`], and never one with a
+//! worse standing than before. And the newest connection decides: those to other servers fail.
+//!
+//! If the former primary still accepts writes and comes first, libpq takes it too, and either server
+//! may be the application's. The promoted one is then its *rival*, which stops the stream.
+
+use tokio::sync::watch;
+use tokio_postgres::Client;
+
+use crate::failure::{Failure, Kind};
+use crate::role::first_row;
+
+const SERVER: &str = "SELECT extract(epoch FROM pg_postmaster_start_time()), pg_is_in_recovery(),
+    current_setting('transaction_read_only')";
+const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_flush_lsn()), 8)";
+
+/// How likely a server is to be the current primary, from worst to best.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Standing {
+    #[default]
+    Standby,
+    /// The sidecar's user may be read-only everywhere. Each promotion raises the timeline.
+    ReadOnly {
+        timeline: u32,
+    },
+    Writable,
+}
+
+/// The server of a connection, as it was when that was opened.
+pub struct Candidate {
+    /// Tells it from other servers.
+    started_at: String,
+    pub standing: Standing,
+}
+
+/// What the connections of one URL have found.
+#[derive(Default)]
+pub struct Primary {
+    /// The start time of the server, unless that no longer fits.
+    started_at: Option<String>,
+    standing: Standing,
+    /// The name of the rival's host.
+    rival: Option<String>,
+}
+
+/// A server that accepts writes.
+pub struct Writable<'w> {
+    pub host: &'w str,
+    pub candidate: Candidate,
+    pub timeline: u32,
+}
+
+/// Holds the [`Primary`], and notifies its subscribers when that is left.
+#[derive(Clone, Default)]
+pub struct Tracker(watch::Sender<Primary>);
+
+impl Candidate {
+    pub async fn read(client: &Client) -> Result<Self, Failure> {
+        let row = first_row(client, SERVER).await?;
+        let standing = if row.get(1) == Some("t") {
+            Standing::Standby
+        } else if row.get(2) == Some("off") {
+            Standing::Writable
+        } else {
+            Standing::ReadOnly { timeline: timeline(client).await? }
+        };
+        Ok(Self { started_at: row.get(0).ok_or_else(malformed)?.into(), standing })
+    }
+}
+
+/// Fails on a standby.
+pub async fn timeline(client: &Client) -> Result<u32, Failure> {
+    let row = first_row(client, TIMELINE).await?;
+    row.get(0).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or_else(malformed)
+}
+
+fn malformed() -> Failure {
+    Failure::new(Kind::Outage, "the server's state is malformed")
+}
+
+impl Tracker {
+    /// Fails as in an outage if a better server has been adopted before.
+    pub fn admit(&self, candidate: &Candidate) -> Result<(), Failure> {
+        let best = self.0.borrow().standing;
+        let message = match candidate.standing {
+            standing if standing >= best => return Ok(()),
+            Standing::Standby => "the server is a standby, whose rows lag",
+            _ => {
+                "the server is read-only, and taken for a former primary \
+                 (if it is the right one, restart the sidecar)"
+            }
+        };
+        Err(Failure::new(Kind::Outage, message))
+    }
+
+    /// Makes a server the primary.
+    pub fn adopt(&self, candidate: &Candidate) -> Result<(), Failure> {
+        self.admit(candidate)?;
+        self.0.send_if_modified(|primary| {
+            if primary.started_at.as_ref() != Some(&candidate.started_at) {
+                primary.rival = None;
+            }
+            primary.standing = candidate.standing;
+            let former = primary.started_at.replace(candidate.started_at.clone());
+            former.is_some_and(|it| it != candidate.started_at)
+        });
+        Ok(())
+    }
+
+    /// Leaves a server that no longer fits, if it is the primary.
+    pub fn reject(&self, candidate: &Candidate) {
+        self.0.send_if_modified(|primary| {
+            primary.started_at.take_if(|it| *it == candidate.started_at).is_some()
+        });
+    }
+
+    /// Notes whether one of these servers was promoted later than the primary, if that is among them.
+    pub fn compare(&self, servers: &[Writable<'_>]) {
+        let own = servers.iter().find(|it| self.is_primary(&it.candidate));
+        let rival = own.and_then(|own| servers.iter().find(|it| it.timeline > own.timeline));
+        self.0.send_if_modified(|primary| {
+            primary.rival = rival.map(|it| it.host.into());
+            false
+        });
+    }
+
+    /// Fails while the primary has a rival.
+    pub fn check_rival(&self) -> Result<(), Failure> {
+        let Some(host) = &self.0.borrow().rival else { return Ok(()) };
+        let message = format!(
+            "{host} has been promoted, but the former primary still accepts writes: stop the \
+             wrong one of them, or make it read-only"
+        );
+        Err(Failure::new(Kind::Setup, message))
+    }
+
+    pub fn is_primary(&self, candidate: &Candidate) -> bool {
+        self.0.borrow().started_at.as_ref() == Some(&candidate.started_at)
+    }
+
+    /// Changes whenever a server is left.
+    pub fn departures(&self) -> watch::Receiver<Primary> {
+        self.0.subscribe()
+    }
+}
