@@ -103,8 +103,8 @@ fn foreign_format(text: &str) -> Option<&'static str> {
         )
     } else {
         is_directive.then_some(
-            "looks like a redis.conf, but --config takes TOML: write `key = \"value\"` with the \
-             names of `ringlane --help`; docs/from-redis.md maps Redis' directives to them",
+            "looks like a redis.conf, but --config takes TOML: translate it with `ringlane init \
+             --from FILE`",
         )
     }
 }

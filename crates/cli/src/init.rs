@@ -28,6 +28,7 @@ use plan::{Plan, Ports, Purpose};
 
 mod authority;
 mod config_file;
+mod from_redis;
 mod host;
 mod new_directory;
 mod next_steps;
@@ -43,8 +44,18 @@ const LOGIN: &str = "login";
 const TOP_FILES: [&str; 6] = [PLAN, CA_KEY, CA_CERTIFICATE, CLUSTER_KEY, USERS, LOGIN];
 
 const DEFAULT_DIRECTORY: &str = "ringlane-setup";
-/// The longest file that `init add` reads, in bytes.
+/// The longest file that `init add` or `init --from` reads, in bytes.
 const FILE_BYTES_MAX: usize = 1 << 20;
+
+/// A subcommand of `ringlane init`, or the flags for `--from`.
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true, arg_required_else_help = true)]
+pub(crate) struct InitArguments {
+    #[command(subcommand)]
+    command: Option<InitCommand>,
+    #[command(flatten)]
+    from: from_redis::FromArguments,
+}
 
 /// The subcommands of `ringlane init`.
 #[derive(Debug, Subcommand)]
@@ -100,11 +111,12 @@ struct SharedFile {
 }
 
 /// Writes the files, and returns the next steps.
-pub(crate) fn run(command: InitCommand) -> Result<String, CliError> {
-    match command {
-        InitCommand::Cache(setup) => create(setup, Purpose::Cache, None),
-        InitCommand::Store { setup, data_dir } => create(setup, Purpose::Store, data_dir),
-        InitCommand::Add { host, dir } => add(&host, &dir),
+pub(crate) fn run(arguments: InitArguments) -> Result<String, CliError> {
+    match arguments.command {
+        Some(InitCommand::Cache(setup)) => create(setup, Purpose::Cache, None),
+        Some(InitCommand::Store { setup, data_dir }) => create(setup, Purpose::Store, data_dir),
+        Some(InitCommand::Add { host, dir }) => add(&host, &dir),
+        None => from_redis::run(arguments.from),
     }
     .map_err(CliError)
 }

@@ -122,9 +122,8 @@ enum CliCommand {
     Operate(node_commands::NodeOperation),
     /// Check a running node through its admin port; exit code 1 if the check fails.
     Health(health::HealthArguments),
-    /// Write the configuration, secrets and certificates of a node or a cluster.
-    #[command(subcommand)]
-    Init(init::InitCommand),
+    /// Write the configuration, secrets and certificates of a node or a cluster, or translate a redis.conf.
+    Init(init::InitArguments),
     /// Run three local nodes under a light load, to kill one and watch.
     Demo(demo::DemoArguments),
     /// Write the manual pages into a directory.
@@ -163,7 +162,7 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         None => (cli.flags, false),
         Some(CliCommand::Serve(flags)) => (flags, false),
         Some(CliCommand::Check(flags)) => (flags, true),
-        Some(CliCommand::Init(command)) => return init::run(command).map(Command::Print),
+        Some(CliCommand::Init(arguments)) => return init::run(arguments).map(Command::Print),
         Some(CliCommand::Demo(arguments)) => return demo::run(&arguments).map(Command::Exit),
         Some(CliCommand::HashPassword) => {
             return hash_password::hash_of_input().map(Command::Print);

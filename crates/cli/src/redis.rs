@@ -1,5 +1,5 @@
 //! Handles Redis flags whose values have a different meaning in Ringlane, or that have no
-//! counterpart.
+//! counterpart, and translates whole configurations of Redis.
 //!
 //! Flags that differ only in name are aliases in the settings table.
 
@@ -7,6 +7,14 @@ use clap::Args;
 use ringlane_config::settings::redis_bytes;
 
 use super::settings::{Settings, row};
+
+pub(crate) mod conf;
+mod directives;
+mod network;
+#[cfg(test)]
+mod tests;
+pub(crate) mod translation;
+pub(crate) mod users;
 
 /// The name of Redis' flag for `--memory`.
 pub const MAXMEMORY: &str = "maxmemory";

@@ -21,6 +21,12 @@ const HOST: HostLookups = HostLookups {
     key: read_key,
 };
 
+/// Where `init` has a node keep its data without `--data-dir`. A local node listens only
+/// on loopback.
+pub(crate) fn default_data_dir(is_local: bool) -> &'static str {
+    if is_local { "data" } else { "/var/lib/ringlane" }
+}
+
 /// The parsed values of the settings that a source gives, by name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Settings(BTreeMap<&'static str, Vec<SettingValue>>);

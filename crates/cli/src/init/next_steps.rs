@@ -132,7 +132,7 @@ fn notes(plan: &Plan) -> String {
 }
 
 /// A path as one word of a shell command.
-fn word(path: &Path) -> String {
+pub(super) fn word(path: &Path) -> String {
     let text = printable(&path.to_string_lossy());
     // `scp` would take the text before a colon for a host, unless it has a slash.
     let is_ambiguous =

@@ -67,7 +67,7 @@ impl Plan {
 
     /// Where a host keeps its data, if it does. A relative path starts at the host's directory.
     pub(super) fn data_dir(&self, host: &Host) -> Option<PathBuf> {
-        let default = if self.is_local() { "data" } else { "/var/lib/ringlane" };
+        let default = crate::settings::default_data_dir(self.is_local());
         let path = Path::new(self.data_dir.as_deref().unwrap_or(default));
         let is_shared = self.is_local() && self.is_cluster() && path.is_absolute();
         let path = if is_shared { path.join(host.name()) } else { path.into() };
