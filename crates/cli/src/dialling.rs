@@ -32,6 +32,16 @@ const LOGIN_BYTES_MAX: usize = 2048;
 pub(super) trait Stream: Read + Write {}
 impl<T: Read + Write> Stream for T {}
 
+/// `USER:PASSWORD`.
+#[derive(Clone)]
+pub(super) struct Login(pub(super) Zeroizing<Vec<u8>>);
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Login")
+    }
+}
+
 /// What connecting takes besides an address.
 #[derive(Args, Debug)]
 pub(super) struct Dialling {
@@ -54,6 +64,9 @@ pub(super) struct Dialling {
     /// The login beside the configuration file.
     #[arg(skip)]
     node_login_file: Option<PathBuf>,
+    /// The login in a URL.
+    #[arg(skip)]
+    url_login: Option<Login>,
 }
 
 impl Dialling {
@@ -64,7 +77,20 @@ impl Dialling {
         tls_key: Option<PathBuf>,
         login_file: Option<PathBuf>,
     ) -> Self {
-        Self { config: None, tls_ca, tls_cert, tls_key, login_file, node_login_file: None }
+        Self {
+            config: None,
+            tls_ca,
+            tls_cert,
+            tls_key,
+            login_file,
+            node_login_file: None,
+            url_login: None,
+        }
+    }
+
+    /// With the login of a URL, if that has one.
+    pub(super) fn with_login(self, url_login: Option<Login>) -> Self {
+        Self { url_login, ..self }
     }
 
     /// Takes what the flags omit, including the `address`, from the node's configuration file.
@@ -109,7 +135,7 @@ impl Dialling {
         let (name, path) = match (&self.login_file, &self.node_login_file) {
             (Some(path), _) => ("--login-file", path),
             (None, Some(path)) => ("the login file", path),
-            (None, None) => return Ok(None),
+            (None, None) => return Ok(self.url_login.clone().map(|it| it.0)),
         };
         // root may use the private login of the node's user.
         let is_private = || path.metadata().is_ok_and(|it| it.mode() & 0o077 == 0);

@@ -112,6 +112,9 @@ enum CliCommand {
     /// Take, restore, list, verify, inspect, merge, import or export snapshots.
     #[command(subcommand)]
     Snapshot(snapshots::SnapshotCommand),
+    /// Read a running Redis or Valkey, and report what would not work here, the set-up and the memory;
+    /// exit code 1 if anything blocks a move, 2 if incomplete.
+    Assess(Box<transfer::assessing::AssessArguments>),
     /// Load a running node from a peer, an RDB file or a list of keys; existing keys are kept.
     Warm(Box<transfer::warming::WarmArguments>),
     /// Compare all keys of a node or cluster with a peer; exit code 1 on a difference, 2 if incomplete.
@@ -175,6 +178,9 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
             return written.map(|()| Command::Exit(ExitCode::SUCCESS));
         }
         Some(CliCommand::Snapshot(command)) => return snapshots::run(command).map(Command::Print),
+        Some(CliCommand::Assess(arguments)) => {
+            return transfer::assessing::assess(*arguments).map(Command::Exit).map_err(CliError);
+        }
         Some(CliCommand::Warm(arguments)) => {
             return transfer::warming::warm(*arguments).map(Command::Print).map_err(CliError);
         }

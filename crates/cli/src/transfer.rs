@@ -5,7 +5,8 @@
 //! Valkey), `memcached`, `rdb` and `loader` (a list of keys, with a URL or command that supplies
 //! their values). A [`Transfer`] connects source and destination: it limits the rate, counts the
 //! outcome of each item and reports progress. `following` continues a transfer with the writes of a
-//! live Redis, and `verifying` compares its result with the source.
+//! live Redis, and `verifying` compares its result with the source. `assessing` examines a source
+//! beforehand.
 //!
 //! Rejected alternative: importing inside the server, which would then have to start processes and
 //! reach arbitrary hosts.
@@ -25,6 +26,7 @@ use ringlane_types::key::{Database, KEY_BYTES_MAX, KeyBuf};
 use ringlane_types::time::{Deadline, Instant};
 use tally::{Fate, Tally};
 
+pub(super) mod assessing;
 mod following;
 pub(super) mod importing;
 mod keeping;

@@ -27,5 +27,6 @@ mod writing;
 pub use fault::RdbFault;
 pub use file::{FileReader, Record};
 pub use payload::{PayloadReader, read_libraries, read_payload};
+pub use stream::stream_of;
 pub use value::{Field, Value};
 pub use writing::{FileWriter, RdbVersion, needs_exact_version};

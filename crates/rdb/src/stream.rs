@@ -148,6 +148,19 @@ impl StreamReader {
     }
 }
 
+/// A stream without groups. Each entry is the two numbers of its id, with its fields and values.
+pub fn stream_of(entries: &BTreeMap<[u64; 2], Vec<&[u8]>>) -> Value {
+    let mut rows = Rows { value: Value::new(ValueType::Stream), bytes_max: usize::MAX };
+    let mut push = |[millis, sequence]: [u64; 2], strings: &[&[u8]]| {
+        rows.element(id(millis, sequence), strings).expect("there is no limit");
+    };
+    // The floor: no entry was removed.
+    let counters = [0; size_of::<u64>() + size_of::<Id>()];
+    push(entries.last_key_value().map_or([0, 0], |(id, _)| *id), &[&counters]);
+    entries.iter().for_each(|(id, strings)| push(*id, strings));
+    rows.value
+}
+
 /// Takes the memory of one item of a group from what is `left`. Its row will need more.
 fn charge(left: &mut usize, bytes: usize) -> Outcome {
     *left = left.checked_sub(32 + bytes).ok_or(RdbFault::TooLong)?;

@@ -59,29 +59,11 @@ impl Destination for Import {
                 continue;
             }
             self.version += 1;
-            let Item { value: Value { value_type, .. }, flags, deadline, .. } = *item;
-            self.longest = self.longest.max(match value_type {
+            self.longest = self.longest.max(match item.value.value_type {
                 ValueType::String => item.value.content.len(),
                 _ => item.value.strings().map(<[u8]>::len).max().unwrap_or(0),
             });
-            let parts = parts(&item.value);
-            for (number, content) in parts.iter().enumerate() {
-                let saved = SavedItem {
-                    is_first: number == 0,
-                    is_last: number + 1 == parts.len(),
-                    value_type,
-                    marks: 0,
-                    flags,
-                    version: self.version,
-                    deadline,
-                    idle_seconds: 0,
-                };
-                self.builder.put(&SavedRecord {
-                    key: item.key.get(),
-                    item: Some(saved),
-                    content,
-                })?;
-            }
+            visit_records(item, self.version, |record| self.builder.put(record))?;
         }
         Ok(fates)
     }
@@ -90,6 +72,29 @@ impl Destination for Import {
         let earlier = self.libraries.insert(libraries::name(code), code.into());
         Ok(if earlier.is_some() { Fate::Present } else { Fate::Stored })
     }
+}
+
+/// Passes the records of an item with this CAS token to `visit`, up to its first error.
+pub(super) fn visit_records(
+    item: &Item,
+    version: u64,
+    mut visit: impl FnMut(&SavedRecord<'_>) -> Result<(), String>,
+) -> Result<(), String> {
+    let parts = parts(&item.value);
+    for (number, content) in parts.iter().enumerate() {
+        let saved = SavedItem {
+            is_first: number == 0,
+            is_last: number + 1 == parts.len(),
+            value_type: item.value.value_type,
+            marks: 0,
+            flags: item.flags,
+            version,
+            deadline: item.deadline,
+            idle_seconds: 0,
+        };
+        visit(&SavedRecord { key: item.key.get(), item: Some(saved), content })?;
+    }
+    Ok(())
 }
 
 /// The contents of a value's records: at least one.

@@ -207,7 +207,7 @@ fn pages(wire: &mut Wire, key: &[u8], value_type: ValueType) -> io::Result<Resul
 }
 
 /// Adds the fields of one page to a hash, with their deadlines. The inner error is the server's.
-fn add_fields(
+pub(super) fn add_fields(
     wire: &mut Wire,
     key: &[u8],
     pairs: &[[&[u8]; 2]],

@@ -39,6 +39,11 @@ impl Survey {
     pub(super) fn of(port: Port<'_>) -> io::Result<Self> {
         let wire = &mut resp::open(port, 0)?;
         let info = demand(wire, &[b"INFO"])?.text();
+        Self::with_info(port, wire, info)
+    }
+
+    /// Continues with the server's reply to INFO, which may be empty.
+    pub(super) fn with_info(port: Port<'_>, wire: &mut Wire, info: String) -> io::Result<Self> {
         let databases = BTreeMap::from_iter(info.lines().filter_map(keyspace_line));
         let mut survey =
             Self { info, databases, shard: None, gaps: Vec::new(), doubts: Vec::new() };
@@ -60,8 +65,13 @@ impl Survey {
         Ok(survey)
     }
 
-    fn field(&self, name: &str) -> Option<&str> {
+    pub(super) fn field(&self, name: &str) -> Option<&str> {
         field(&self.info, name)
+    }
+
+    /// The primaries with slots in the server's Redis Cluster, as far as it shows them.
+    pub(super) fn primary_count(&self) -> usize {
+        self.shard.as_ref().map_or(0, |it| it.primaries.len())
     }
 
     fn find_databases(&mut self, port: Port<'_>, wire: &mut Wire) -> io::Result<()> {
@@ -186,12 +196,18 @@ fn dead_members(port: Port<'_>, info: &str) -> Option<String> {
         .then(|| format!("the cluster of {port} lacks the keys of its dead members"))
 }
 
-/// The gap that exists if the `surveys` cover only a part of a Redis Cluster.
-pub(super) fn missing_shards<'s>(surveys: impl IntoIterator<Item = &'s Survey>) -> Option<String> {
+/// The addresses of the primaries of a Redis Cluster whose keys the `surveys` do not cover.
+pub(super) fn missing_primaries<'s>(surveys: impl IntoIterator<Item = &'s Survey>) -> Vec<&'s str> {
     let shards = Vec::from_iter(surveys.into_iter().filter_map(|it| it.shard.as_ref()));
     let mut missing = BTreeMap::from_iter(shards.iter().flat_map(|it| &it.primaries));
     missing.retain(|id, _| shards.iter().all(|shard| shard.primary != **id));
-    let flags = Vec::from_iter(missing.values().map(|it| format!("--peer {}", printable(it))));
+    missing.into_values().map(String::as_str).collect()
+}
+
+/// The gap that exists if the `surveys` cover only a part of a Redis Cluster.
+pub(super) fn missing_shards<'s>(surveys: impl IntoIterator<Item = &'s Survey>) -> Option<String> {
+    let missing = missing_primaries(surveys);
+    let flags = Vec::from_iter(missing.iter().map(|it| format!("--peer {}", printable(it))));
     (!flags.is_empty())
         .then(|| format!("the source is a Redis Cluster with more keys: add {}", flags.join(" ")))
 }
