@@ -292,6 +292,9 @@ fn refusal(error: &clap::Error, arguments: &[OsString]) -> Result<Command, CliEr
             let unknown = values::printable(&text(ContextKind::InvalidSubcommand));
             format!("there is no command {unknown}: {choices}")
         }
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand if command == "ringlane init" => {
+            format!("`{command}` needs a command: {choices}, or --from with a redis.conf")
+        }
         ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             format!("`{command}` needs a command: {choices}")
         }

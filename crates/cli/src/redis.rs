@@ -9,12 +9,9 @@ use ringlane_config::settings::redis_bytes;
 use super::settings::{Settings, row};
 
 pub(crate) mod conf;
-mod directives;
-mod network;
 #[cfg(test)]
 mod tests;
 pub(crate) mod translation;
-pub(crate) mod users;
 
 /// The name of Redis' flag for `--memory`.
 pub const MAXMEMORY: &str = "maxmemory";

@@ -14,8 +14,7 @@ use super::new_directory::NewDirectory;
 use super::next_steps::word;
 use super::{DEFAULT_DIRECTORY, FILE_BYTES_MAX, shown, unwritable};
 use crate::redis::conf::{self, Machine};
-use crate::redis::translation::{Choices, Finding, Translation, Verdict, translate};
-use crate::redis::users;
+use crate::redis::translation::{Choices, Finding, Translation, Verdict, translate, users};
 use crate::{file, resolve};
 
 const CONFIG: &str = "ringlane.toml";
@@ -91,17 +90,17 @@ pub(super) fn run(arguments: FromArguments) -> Result<String, String> {
 fn refuse_blocking(findings: &[Finding], accepted: &[String]) -> Result<(), String> {
     let blocking = findings.iter().filter(|it| it.verdict == Verdict::Blocking);
     let mut names = Vec::from_iter(blocking.map(|it| it.name.as_str()));
-    names.retain(|name| !accepted.iter().any(|it| it.eq_ignore_ascii_case(name)));
+    if names.iter().all(|name| accepted.iter().any(|it| it.eq_ignore_ascii_case(name))) {
+        return Ok(());
+    }
     names.sort_unstable();
     names.dedup();
-    match names.join(",") {
-        names if names.is_empty() => Ok(()),
-        names => Err(format!(
-            "nothing is written: change the blocking directives in a copy of the file, or do \
-             without them with --accept {}",
-            if names.contains('?') { format!("'{names}'") } else { names }
-        )),
-    }
+    let names = names.join(",");
+    Err(format!(
+        "nothing is written: change the blocking directives in a copy of the file, or do without \
+         them with --accept {}",
+        if names.contains('?') { format!("'{names}'") } else { names }
+    ))
 }
 
 /// Writes the directory if a node accepts its settings, and returns that node's warnings.

@@ -15,8 +15,11 @@ use ringlane_types::call::Arguments;
 use ringlane_types::users::Users;
 
 use super::conf::{Conf, Directive, Machine};
-use super::{directives, network, users};
 use crate::settings::{Settings, default_data_dir, row};
+
+mod directives;
+mod network;
+pub(crate) mod users;
 
 /// The place of a directive that the file lacks.
 const DEFAULT: &str = "(default)";
@@ -80,10 +83,10 @@ pub(crate) struct Translation {
 }
 
 /// A translation under way. A directive is known by its position.
-pub(super) struct Translator<'t> {
-    pub(super) machine: &'t dyn Machine,
+struct Translator<'t> {
+    machine: &'t dyn Machine,
     /// Where relative paths start.
-    pub(super) directory: &'t Path,
+    directory: &'t Path,
     directives: Vec<Directive>,
     verdicts: Vec<Option<(Verdict, String)>>,
     /// Each setting, with the directive that it comes from and its line.
@@ -132,22 +135,22 @@ pub(crate) fn usual_name(name: &str) -> String {
 }
 
 impl Translator<'_> {
-    pub(super) fn directive(&self, at: usize) -> &Directive {
+    fn directive(&self, at: usize) -> &Directive {
         &self.directives[at]
     }
 
     /// The directives with this name.
-    pub(super) fn all(&self, name: &str) -> Vec<usize> {
+    fn all(&self, name: &str) -> Vec<usize> {
         let positions = 0..self.directives.len();
         positions.filter(|&at| usual_name(&self.directives[at].name) == name).collect()
     }
 
-    pub(super) fn last(&self, name: &str) -> Option<usize> {
+    fn last(&self, name: &str) -> Option<usize> {
         self.all(name).pop()
     }
 
     /// The last directive with this name, unless its value is empty.
-    pub(super) fn given(&mut self, name: &str) -> Option<usize> {
+    fn given(&mut self, name: &str) -> Option<usize> {
         let at = self.last(name)?;
         let is_empty = self.directives[at].values == [b""];
         if is_empty {
@@ -157,7 +160,7 @@ impl Translator<'_> {
     }
 
     /// The last directive with this name, or else a new one with Redis' `default`.
-    pub(super) fn or_default(&mut self, name: &str, default: &str) -> usize {
+    fn or_default(&mut self, name: &str, default: &str) -> usize {
         self.last(name).unwrap_or_else(|| {
             let values = vec![default.into()];
             self.directives.push(Directive { place: DEFAULT.into(), name: name.into(), values });
@@ -167,17 +170,17 @@ impl Translator<'_> {
     }
 
     /// The value of a directive that takes one of these words.
-    pub(super) fn choice(&self, at: usize, words: &[&'static str]) -> Result<&'static str, String> {
+    fn choice(&self, at: usize, words: &[&'static str]) -> Result<&'static str, String> {
         let text = self.directives[at].text()?;
         let word = words.iter().find(|it| it.eq_ignore_ascii_case(text)).copied();
         word.ok_or_else(|| self.directives[at].complaint(&format!("takes {}", words.join(" or "))))
     }
 
-    pub(super) fn is_on(&self, at: usize) -> Result<bool, String> {
+    fn is_on(&self, at: usize) -> Result<bool, String> {
         Ok(self.choice(at, &["yes", "no"])? == "yes")
     }
 
-    pub(super) fn number<T: std::str::FromStr>(&self, at: usize) -> Result<T, String> {
+    fn number<T: std::str::FromStr>(&self, at: usize) -> Result<T, String> {
         let number = self.directives[at].text()?.parse();
         number.map_err(|_| self.directives[at].complaint("takes a whole number within its range"))
     }
@@ -188,7 +191,7 @@ impl Translator<'_> {
     }
 
     /// Gives a verdict. Of several, the gravest counts, with the texts of its kind.
-    pub(super) fn judge(&mut self, at: usize, verdict: Verdict, text: &str) {
+    fn judge(&mut self, at: usize, verdict: Verdict, text: &str) {
         match &mut self.verdicts[at] {
             Some((earlier, _)) if *earlier > verdict => {}
             Some((earlier, all)) if *earlier == verdict && !all.is_empty() => {
@@ -201,7 +204,7 @@ impl Translator<'_> {
     }
 
     /// Translates a directive into a setting, or blocks it if the setting refuses the value.
-    pub(super) fn set(&mut self, at: usize, name: &str, text: &str) {
+    fn set(&mut self, at: usize, name: &str, text: &str) {
         let setting = row(name);
         // These name a file that is yet to be written, or have no parser.
         let is_parsed = name != "auth-file" && setting.form() != ValueForm::Switch;

@@ -10,9 +10,9 @@ use ringlane_sys::secret_file::as_text;
 use ringlane_types::command::Categories;
 use ringlane_types::users::{Rights, Users};
 
-use super::conf::{lines, shown};
-use super::translation::Translator;
-use super::translation::Verdict::{Blocking, Differs, Irrelevant, Translated};
+use super::Translator;
+use super::Verdict::{Blocking, Differs, Irrelevant, Translated};
+use crate::redis::conf::{lines, shown};
 
 /// The name of the users file.
 pub(crate) const FILE: &str = "users.acl";

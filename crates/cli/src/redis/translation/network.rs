@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::conf::tidy;
-use super::translation::Translator;
-use super::translation::Verdict::{Blocking, Differs, Irrelevant, Translated};
+use super::Translator;
+use super::Verdict::{Blocking, Differs, Irrelevant, Translated};
 use super::users::Access;
+use crate::redis::conf::tidy;
 
 /// The directives that apply only with a `tls-port`.
 const OF_TLS: &str = "tls-cert-file tls-key-file tls-key-file-pass tls-ca-cert-file tls-ca-cert-dir \

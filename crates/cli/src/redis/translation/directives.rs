@@ -3,7 +3,7 @@
 //! A name that ends in `*` stands for all that begin so. Names use `replica` for `slave`, and
 //! `master` for `primary`.
 
-use super::translation::Verdict::{self, Blocking, Differs};
+use super::Verdict::{self, Blocking, Differs};
 
 /// Directives that tune or describe mechanisms which Ringlane lacks, with the reason.
 const IRRELEVANT: [(&str, &str); 9] = [
