@@ -21,6 +21,7 @@ use keys::KeyScan;
 use report::{Report, Topic};
 use server::Server;
 use url::Url;
+use weighing::Scale;
 
 mod commands;
 mod keys;
@@ -74,7 +75,9 @@ pub(crate) fn assess(arguments: AssessArguments) -> Result<ExitCode, String> {
     calls.judge(&mut report);
 
     let rate = arguments.rate.map_or(RATE, |it| it.0);
-    let mut scan = KeyScan::new(rate, arguments.sample.map(|it| it.0.into()));
+    let used = servers[0].survey.field("used_memory").and_then(|it| it.parse().ok());
+    let scale = Scale::new(used.unwrap_or(u64::MAX));
+    let mut scan = KeyScan::new(scale, rate, arguments.sample.map(|it| it.0.into()));
     for server in &mut servers {
         scan.read(server).map_err(|error| failure(server.port, &error))?;
     }

@@ -38,6 +38,7 @@ pub(super) struct Data {
     /// The items and their index, as `used_memory` counts them.
     pub(super) bytes: u64,
     pub(super) longest_string: u64,
+    pub(super) largest_collection: u64,
     /// Some keys are not counted.
     pub(super) is_partial: bool,
 }
@@ -53,6 +54,8 @@ struct Counted {
 struct Stratum {
     keys: u64,
     redis_bytes: u64,
+    /// The size in Redis of its largest key, unless these are strings.
+    largest_collection: u64,
     /// How many keys were weighed or could not be read.
     tried: u64,
     /// The size of the weighed keys in Redis, and in Ringlane.
@@ -105,11 +108,11 @@ impl Counted {
 }
 
 impl KeyScan {
-    pub(super) fn new(rate: u32, sample: Option<u64>) -> Self {
+    pub(super) fn new(scale: Scale, rate: u32, sample: Option<u64>) -> Self {
         Self {
             pace: Pace::new(Some(rate)),
             sample,
-            scale: Scale::new(),
+            scale,
             reported: Instant::now(),
             scanned: 0,
             extrapolated: 0,
@@ -262,6 +265,9 @@ impl KeyScan {
         let stratum = scan.strata.entry((*value_type as usize, redis_bytes.ilog2())).or_default();
         stratum.keys += 1;
         stratum.redis_bytes = stratum.redis_bytes.saturating_add(*redis_bytes);
+        if *value_type != ValueType::String {
+            stratum.largest_collection = stratum.largest_collection.max(*redis_bytes);
+        }
         // The same for all its keys, or smaller ones would be preferred.
         let wanted = (WEIGHED_BYTES >> redis_bytes.ilog2()).clamp(WEIGHED_MIN, WEIGHED_MAX);
         if stratum.tried >= wanted {
@@ -288,6 +294,8 @@ impl KeyScan {
                 let ratio = stratum.weighed_bytes as f64 / stratum.weighed_redis_bytes as f64;
                 let bytes = stratum.redis_bytes as f64 * ratio * factor;
                 self.data.bytes = self.data.bytes.saturating_add(bytes as u64);
+                let largest = (stratum.largest_collection as f64 * ratio) as u64;
+                self.data.largest_collection = self.data.largest_collection.max(largest);
             } else if let Some(why) = &stratum.refusal {
                 self.unweighed.add(stratum.keys, || why.clone());
             }

@@ -132,8 +132,12 @@ fn part(server: &mut Server<'_>, found: &Found, count: u64) -> Refusable<(Value,
         }
         ValueType::SortedSet => {
             let reply = granted!(server.ask(&[b"ZRANDMEMBER", key, &number, b"WITHSCORES"])?);
-            pairs(&reply).flat_map(|[member, score]| [score, member]).for_each(|it| value.push(it));
-            pairs(&reply).count()
+            let mut pairs = Vec::from_iter(pairs(&reply));
+            // A copy gets them in this order, which fills its blocks better than a random one.
+            let score = |text| String::from_utf8_lossy(text).parse().unwrap_or(0.0);
+            pairs.sort_by(|a, b| f64::total_cmp(&score(b[1]), &score(a[1])));
+            pairs.iter().flat_map(|[member, score]| [score, member]).for_each(|it| value.push(it));
+            pairs.len()
         }
         ValueType::Stream => return both_ends(server, key, wanted),
     };

@@ -54,11 +54,31 @@ pub(super) fn choose(surveys: &[&Survey], data: Option<Data>, report: &mut Repor
         let text = "remove `pinned-databases` from the files that `ringlane init store` writes";
         report.differs(Topic::SetUp, name, text);
     }
-    let longest = data.map_or(0, |it| it.longest_string);
-    if is_cluster && longest > 1 << 20 {
-        let text =
-            format!("a string has {longest} bytes, and each core needs twice that of --memory");
-        report.differs(Topic::SetUp, name, &text);
+    if let Some((data, memory_bytes)) = data.zip(memory_bytes) {
+        judge_large_keys(data, memory_bytes, is_cluster, report);
+        if number("maxmemory") > memory_bytes {
+            let limit = Size(number("maxmemory"));
+            let text = format!("Redis may grow to {limit}, but the proposal is for today's keys");
+            report.differs(Topic::Setting, "maxmemory", &text);
+        }
+    }
+}
+
+/// Reports the keys that fit into a node's memory, but may exceed a limit that follows from it.
+fn judge_large_keys(data: Data, memory_bytes: u64, is_sharded: bool, report: &mut Report) {
+    if is_sharded && data.longest_string > 1 << 20 {
+        let mebibytes = data.longest_string.div_ceil(1 << 20);
+        let text = format!("the longest has {mebibytes} MiB: --memory must be twice that per core");
+        report.differs(Topic::Keys, "strings", &text);
+    }
+    // The limit is about a quarter of the memory, and commands are longer than their elements.
+    if data.largest_collection > (memory_bytes / 8).min(128 << 20) {
+        let text = format!(
+            "the largest has about {} MiB, and `ringlane warm` sends it as one transaction: raise \
+             --query-buffer and --connection-memory for that, or use `ringlane snapshot import`",
+            data.largest_collection >> 20
+        );
+        report.differs(Topic::Keys, "collections", &text);
     }
 }
 

@@ -3,7 +3,10 @@
 //! Rejected alternative: a formula for each type, which would have to follow every change of an
 //! encoding.
 
+use ringlane_rdb::Value;
 use ringlane_shard::{Eviction, LoadOutcome, Shard, ShardConfig};
+use ringlane_snapshot::SavedRecord;
+use ringlane_types::ValueType;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::time::Instant;
 
@@ -11,8 +14,10 @@ use super::sampling::Sample;
 use crate::transfer::importing::visit_records;
 use crate::transfer::wall_time;
 
-/// The smallest shard that has the page size of all larger ones. Only used pages take memory.
-const SHARD_BYTES: u64 = 256 << 20;
+/// The bounds of the shard's memory, which decides its slab classes. Larger shards have the same
+/// classes. Only used pages take memory.
+const SHARD_BYTES_MIN: u64 = 64 << 20;
+const SHARD_BYTES_MAX: u64 = 256 << 20;
 /// A key's share of the index.
 const INDEX_BYTES: u64 = 10;
 /// A pending entry of a stream, with short names of its group and consumer.
@@ -25,10 +30,12 @@ pub(super) struct Scale {
 }
 
 impl Scale {
-    pub(super) fn new() -> Self {
+    /// For a node with one core and about this much data. With more cores, long strings can take less.
+    pub(super) fn new(data_bytes: u64) -> Self {
+        let memory_bytes = data_bytes.clamp(SHARD_BYTES_MIN, SHARD_BYTES_MAX);
         let config = ShardConfig {
-            memory_bytes: SHARD_BYTES,
-            item_bytes_max: (SHARD_BYTES / 2) as u32,
+            memory_bytes,
+            item_bytes_max: (memory_bytes / 2) as u32,
             eviction: Eviction::None,
         };
         Self { shard: Shard::new(&config, HashSecret::of_seed(0), 0, 1), now: wall_time() }
@@ -39,8 +46,17 @@ impl Scale {
         let Self { shard, now } = self;
         let before = shard.gauges().chunk_bytes;
         let mut fits = true;
+        let Value { value_type, content } = &sample.item.value;
         visit_records(&sample.item, 1, |record| {
-            fits &= shard.load_record(record, *now) == LoadOutcome::Done;
+            let record = match record.item {
+                // As from a client's SET. Appended parts would be packed more tightly.
+                Some(item) if *value_type == ValueType::String && item.is_first => {
+                    SavedRecord { content, ..*record }
+                }
+                _ if *value_type == ValueType::String => return Ok(()),
+                _ => *record,
+            };
+            fits &= shard.load_record(&record, *now) == LoadOutcome::Done;
             Ok(())
         })?;
         let bytes = shard.gauges().chunk_bytes.saturating_sub(before);
