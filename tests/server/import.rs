@@ -9,6 +9,7 @@ use ringlane_harness::{Client, Server, binary, free_port, reference, resp};
 use crate::lifecycle::scratch;
 use crate::snapshots::{converse, fill, generation, redis, run, start, stop, text, value};
 
+mod assessing;
 mod backups;
 mod contents;
 mod moving;
