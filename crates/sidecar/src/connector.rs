@@ -289,7 +289,7 @@ impl Connector {
         let began = Instant::now();
         let work = async {
             let (client, socket, route) = self.negotiate(route, options).await?;
-            let candidate = self.examine(&client).await?;
+            let candidate = self.examine(&client, route.host).await?;
             Ok(Connected { client, socket, route, candidate })
         };
         let result = within(self.timeout(), work).await;
@@ -304,16 +304,13 @@ impl Connector {
     }
 
     /// Fails as in an outage unless the server fits.
-    async fn examine(&self, client: &Client) -> Result<Option<Candidate>, Failure> {
+    async fn examine(&self, client: &Client, host: usize) -> Result<Option<Candidate>, Failure> {
         if !self.tracks_primary {
             return self.role.check(client).await.map(|()| None);
         }
-        let candidate = Candidate::read(client).await?;
-        let admitted = self.primary.admit(&candidate);
-        if admitted.is_err() {
-            self.primary.reject(&candidate);
-        }
-        self.role.check(client).await.and(admitted)?;
+        let candidate = Candidate::read(client, host).await?;
+        let fits = self.role.check(client).await.and_then(|()| self.primary.admit(&candidate));
+        fits.inspect_err(|_| self.primary.reject(&candidate))?;
         Ok(Some(candidate))
     }
 

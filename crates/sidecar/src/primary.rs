@@ -1,8 +1,11 @@
 //! Keeps all connections of a sidecar that follows tables on the current primary.
 //!
 //! A former primary can keep running with old rows, and still fit `target_session_attrs`. Two rules
-//! leave it. A new connection takes the server with the best [`Standing`], and never one with a
-//! worse standing than before. And the newest connection decides: those to other servers fail.
+//! leave it. A new connection takes the server with the best [`Standing`], and never another host
+//! with a worse standing than before. And the newest connection decides: those to other servers fail.
+//!
+//! A primary that has become read-only may have a successor that cannot be reached, or may only be
+//! under maintenance. Its rows are still loaded, but the stream stops.
 //!
 //! If the former primary still accepts writes and comes first, libpq takes it too, and either server
 //! may be the application's. The promoted one is then its *rival*, which stops the stream.
@@ -33,6 +36,8 @@ pub enum Standing {
 pub struct Candidate {
     /// Tells it from other servers.
     started_at: String,
+    /// The place of its host in the URL.
+    host: usize,
     pub standing: Standing,
 }
 
@@ -41,7 +46,11 @@ pub struct Candidate {
 pub struct Primary {
     /// The start time of the server, unless that no longer fits.
     started_at: Option<String>,
+    host: usize,
+    /// The best standing so far.
     standing: Standing,
+    /// Whether the server's standing is worse than that.
+    is_demoted: bool,
     /// The name of the rival's host.
     rival: Option<String>,
 }
@@ -58,7 +67,7 @@ pub struct Writable<'w> {
 pub struct Tracker(watch::Sender<Primary>);
 
 impl Candidate {
-    pub async fn read(client: &Client) -> Result<Self, Failure> {
+    pub async fn read(client: &Client, host: usize) -> Result<Self, Failure> {
         let row = first_row(client, SERVER).await?;
         let standing = if row.get(1) == Some("t") {
             Standing::Standby
@@ -67,7 +76,7 @@ impl Candidate {
         } else {
             Standing::ReadOnly { timeline: timeline(client).await? }
         };
-        Ok(Self { started_at: row.get(0).ok_or_else(malformed)?.into(), standing })
+        Ok(Self { started_at: row.get(0).ok_or_else(malformed)?.into(), host, standing })
     }
 }
 
@@ -82,12 +91,13 @@ fn malformed() -> Failure {
 }
 
 impl Tracker {
-    /// Fails as in an outage if a better server has been adopted before.
+    /// Fails as in an outage if another host has had a better server.
     pub fn admit(&self, candidate: &Candidate) -> Result<(), Failure> {
-        let best = self.0.borrow().standing;
+        let primary = self.0.borrow();
         let message = match candidate.standing {
-            standing if standing >= best => return Ok(()),
+            standing if standing >= primary.standing => return Ok(()),
             Standing::Standby => "the server is a standby, whose rows lag",
+            _ if candidate.host == primary.host => return Ok(()),
             _ => {
                 "the server is read-only, and taken for a former primary \
                  (if it is the right one, restart the sidecar)"
@@ -103,17 +113,20 @@ impl Tracker {
             if primary.started_at.as_ref() != Some(&candidate.started_at) {
                 primary.rival = None;
             }
-            primary.standing = candidate.standing;
+            primary.host = candidate.host;
+            primary.is_demoted = candidate.standing < primary.standing;
+            primary.standing = primary.standing.max(candidate.standing);
             let former = primary.started_at.replace(candidate.started_at.clone());
             former.is_some_and(|it| it != candidate.started_at)
         });
         Ok(())
     }
 
-    /// Leaves a server that no longer fits, if it is the primary.
+    /// Leaves a server that does not fit, if it is the primary and has lost its standing.
     pub fn reject(&self, candidate: &Candidate) {
         self.0.send_if_modified(|primary| {
-            primary.started_at.take_if(|it| *it == candidate.started_at).is_some()
+            candidate.standing < primary.standing
+                && primary.started_at.take_if(|it| *it == candidate.started_at).is_some()
         });
     }
 
@@ -127,9 +140,15 @@ impl Tracker {
         });
     }
 
-    /// Fails while the primary has a rival.
-    pub fn check_rival(&self) -> Result<(), Failure> {
-        let Some(host) = &self.0.borrow().rival else { return Ok(()) };
+    /// Fails while the primary has a rival, or has become read-only.
+    pub fn check_undisputed(&self) -> Result<(), Failure> {
+        let primary = self.0.borrow();
+        if primary.is_demoted {
+            let message = "the server has become read-only, and may be a former primary \
+                           (if it is to stay read-only, restart the sidecar)";
+            return Err(Failure::new(Kind::Setup, message));
+        }
+        let Some(host) = &primary.rival else { return Ok(()) };
         let message = format!(
             "{host} has been promoted, but the former primary still accepts writes: stop the \
              wrong one of them, or make it read-only"

@@ -97,7 +97,7 @@ impl Server {
             return Err(Failure::new(Kind::Setup, message));
         }
         let position = self.position().await?;
-        self.connection.primary.check_rival()?;
+        self.connection.primary.check_undisputed()?;
         if is_listed(&position.synchronous_standbys, &source.application_name) {
             let message = "synchronous_standby_names would count the sidecar as a standby: \
                            list the real standbys by name";

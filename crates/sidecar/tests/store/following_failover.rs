@@ -123,14 +123,30 @@ fn the_checks_for_the_primary_leave_no_abandoned_sessions() {
 }
 
 #[test]
-fn a_single_host_that_turns_read_only_is_not_served_and_raises_the_alert() {
-    let setup = require!(Followed::start("fenced", ITEMS, HASTY, &["items"]), "PostgreSQL");
+fn a_single_host_that_turns_read_only_is_still_read_and_raises_the_alert() {
+    let mut setup = require!(Followed::start("fenced", ITEMS, HASTY, &["items"]), "PostgreSQL");
     setup.wait_for_value("items:1", &item(1, 0));
     // Open connections do not see this setting.
     setup.query("ALTER DATABASE postgres SET default_transaction_read_only = on");
-    wait_for("a failed read", || setup.get("items:1").starts_with('-'));
+    setup.sidecar.wait_for_log("may be a former primary");
     let lapses = setup.metric("lapses_total");
     setup.wait_for_metric("lapses_total", |it| it > lapses);
+    setup.query("BEGIN READ WRITE; UPDATE items SET n = 1; COMMIT");
+    setup.wait_for_value("items:1", &item(1, 1));
+
+    setup.query("BEGIN READ WRITE; ALTER DATABASE postgres RESET ALL; COMMIT");
+    wait_for_rows(&setup, "SELECT count(*) FROM pg_stat_replication", "1");
+}
+
+#[test]
+fn a_single_host_that_turns_read_only_no_longer_fits_read_write() {
+    let database = require!(Postgresql::start_logical(), "PostgreSQL");
+    database.query(ITEMS);
+    let url = failover_url(&[database.query("SHOW port")]);
+    let setup = Followed::on(database, &url, "unfit", HASTY, &["items"]);
+    setup.wait_for_value("items:1", &item(1, 0));
+    setup.query("ALTER DATABASE postgres SET default_transaction_read_only = on");
+    wait_for("a failed read", || setup.get("items:1").starts_with('-'));
     setup.query("BEGIN READ WRITE; ALTER DATABASE postgres RESET ALL; COMMIT");
     setup.wait_for_value("items:1", &item(1, 0));
 }
