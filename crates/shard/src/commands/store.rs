@@ -222,13 +222,17 @@ impl Shard {
         fits: bool,
         now: Instant,
     ) -> Response<'static> {
-        if fits && self.allocator.is_write_put_off() {
-            return Response::OutOfMemory;
+        let is_put_off = fits && self.allocator.is_write_put_off();
+        if store.refusal_removes && !is_put_off {
+            if let Ok(found) = self.find_settled(request, now) {
+                keyspace!(self).remove_or_bury(request, Some(found), now);
+            }
+        } else if self.items.find_any(request.key, request.hash).is_some() {
+            // The journal expects a SET to change its key, and would record the whole old value.
+            self.observers.journal_later();
         }
-        if store.refusal_removes
-            && let Ok(found) = self.find_settled(request, now)
-        {
-            keyspace!(self).remove_or_bury(request, Some(found), now);
+        if is_put_off {
+            return Response::OutOfMemory;
         }
         if fits {
             self.counters.store_no_memory += 1;

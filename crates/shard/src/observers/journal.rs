@@ -375,7 +375,7 @@ impl Observers {
         }
     }
 
-    /// Records nothing of the present request: a later slice of it will.
+    /// Records nothing of the present request: it has changed nothing, or a later slice of it will.
     pub(crate) fn journal_later(&mut self) {
         self.journal.iter_mut().for_each(|journal| journal.pending = None);
     }

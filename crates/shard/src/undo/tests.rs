@@ -309,3 +309,22 @@ fn a_shard_that_logs_or_saves_values_declines_to_rename_them() {
         assert_eq!(node.step(undo, "list0", RenameFrom, 5), None);
     }
 }
+
+#[test]
+fn a_refused_set_does_not_log_the_value_that_stays() {
+    let mut node = Node::new(0);
+    let undo = &mut UndoLog::default();
+    node.call(undo, "list0", RPush, &[&*"x".repeat(500); 100]);
+    node.commit(undo);
+    node.end_turn();
+    let logged_bytes = node.log.len();
+    let value = vec![7; 2 << 20];
+    for refusal_removes in [false, true] {
+        let operation = Operation::Store(Store { refusal_removes, ..Store::set(&value) });
+        let request =
+            Request { key: b"list0", hash: node.shard.hash_key(&b"list0"[..]), operation };
+        assert!(matches!(node.shard.execute(&request, NOW), Response::TooLarge));
+        node.assert_recoverable();
+        assert_eq!(node.log.len() > logged_bytes, refusal_removes);
+    }
+}
