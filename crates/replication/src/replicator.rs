@@ -394,7 +394,7 @@ impl Replicator {
         let Work { groups, is_stopping, space_reports, .. } = &mut self.work;
         // A router never joins.
         if self.grouping == Grouping::ByRing && groups.has_joined() {
-            space_reports.review(groups, now);
+            space_reports.review(groups, now, |core| cores.order(core, Order::GrowthStored));
             let bytes = shard.replica_space(space_reports.evictable_share(shard));
             let space = bytes.map(|bytes| Space::new(bytes, host.config().memory_bytes));
             let offer = |node, body: &[u8]| self.post.offer(node, Topic::Space, body);

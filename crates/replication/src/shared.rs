@@ -204,6 +204,8 @@ pub enum Order {
     ReviewMemory,
     /// With several groups, the bytes by which a core's uncommitted writes may grow without the permit.
     GrowthShare(Option<u64>),
+    /// The followers have stored the writes about which the core has asked.
+    GrowthStored,
     /// Execute the writes that have waited for the permit. Each node can store these bytes of them.
     Permit(BTreeMap<NodeKey, u64>),
     /// Forward commands to this leader. Without one they wait.

@@ -741,6 +741,28 @@ fn memory_that_one_group_frees_does_not_pay_for_a_write_in_another() {
 }
 
 #[test]
+fn small_writes_stay_within_the_memory_of_a_follower_that_stalls() {
+    let mut cluster = Cluster::led_by_first(Cluster::shape(6, 1).with_memory(8 << 20));
+    let holders = holders_of_tags(&mut cluster);
+    let mut pairs = (0..60).flat_map(|full| (0..60).map(move |grown| (full, grown)));
+    let (full, grown, stalled) = pairs
+        .find_map(|(full, grown): (usize, usize)| {
+            let common = (0..6).filter(|node| holders[full][*node] && holders[grown][*node]);
+            let [node @ 1..6] = Vec::from_iter(common)[..] else { return None };
+            holders[grown][0].then_some((full, grown, node))
+        })
+        .unwrap();
+    fill(&mut cluster, full, 330, "NX");
+    cluster.simulation.inject(Fault::Pause, stalled, SECOND);
+    let store = |key| cluster.try_all(0, [format!("SETRANGE {{{grown}}}{key} 49999 x")]).unwrap();
+    let replies = Vec::from_iter((0..120).flat_map(store));
+    cluster.simulation.pass(2 * SECOND);
+    assert_eq!(cluster.each(|it| it.store_failures), [0; 6]);
+    assert_eq!(replies[0], Number(50_000));
+    assert!(error_of(&replies[119]).unwrap().contains("OOM"), "{replies:?}");
+}
+
+#[test]
 fn a_full_node_does_not_limit_a_large_write_to_a_group_without_it() {
     let mut cluster = form(Cluster::shape(6, 1).with_memory(8 << 20));
     let holders = holders_of_tags(&mut cluster);

@@ -64,6 +64,11 @@ impl Coordinator {
         self.growth.share = bytes;
     }
 
+    /// Records that the followers have stored the writes about which the core has asked.
+    pub fn on_growth_stored(&mut self) {
+        self.growth.on_stored();
+    }
+
     /// Takes what the core has to report about the permit, after the turns of all groups have ended.
     #[inline]
     pub fn next_permit_report(&mut self) -> Option<PermitReport> {

@@ -1,4 +1,5 @@
-//! With several groups, keeps a core's uncommitted writes within the memory that its followers have set aside for it.
+//! With several groups, keeps a core's writes within the memory that its followers have set aside for it, until
+//! all of them have stored those.
 //!
 //! A write that exceeds the core's share changes nothing, and waits. It is executed again at each of its checks, and
 //! when the core gets the *permit*, with which it may use most of the followers' free memory.
@@ -15,6 +16,9 @@ use ringlane_cluster_types::identity::NodeKey;
 use ringlane_ring::Point;
 use ringlane_types::GrowthLimit;
 
+/// A core asks about its followers once committed writes have taken its share divided by this.
+const COMMITTED_DIVISOR: u64 = 4;
+
 /// What a core does about the permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PermitReport {
@@ -22,6 +26,8 @@ pub enum PermitReport {
     Wanted,
     /// The writes that have used it are committed.
     Returned,
+    /// Writes without it are committed, and keep their part of the share until all followers have stored them.
+    AwaitsFollowers,
 }
 
 #[derive(Debug, Default)]
@@ -82,7 +88,11 @@ pub(crate) struct Growth {
     pub(crate) share: Option<u64>,
     /// The plain writes of a group share one entry in each turn.
     uncommitted: Vec<Uncommitted>,
+    /// The part of the share that is in use, and the part of that which committed writes have.
     shared_bytes: u64,
+    committed_bytes: u64,
+    /// The part of that about which the core has [asked](PermitReport::AwaitsFollowers).
+    awaited_bytes: Option<u64>,
     permit: Permit,
     wants_permit: bool,
     /// The latest transaction, and the bytes that it has freed and not taken again.
@@ -192,12 +202,22 @@ impl Growth {
         self.forget(is_new);
     }
 
-    /// Forgets the writes of a `group` up to the turn `committed`.
+    /// Records that a quorum has the writes of a `group` up to the turn `committed`.
     #[inline]
     pub(crate) fn on_committed(&mut self, group: Point, committed: u64) {
-        self.forget(|write| {
+        let is_committed = |write: &mut Uncommitted| {
             write.group == group && write.turn.is_some_and(|turn| turn <= committed)
-        });
+        };
+        for write in self.uncommitted.extract_if(.., is_committed) {
+            self.committed_bytes += write.shared_bytes.unwrap_or(0);
+        }
+    }
+
+    /// Frees the share of the writes that were committed when the core last asked.
+    pub(crate) fn on_stored(&mut self) {
+        let bytes = self.awaited_bytes.take().expect("a core hears of it only on request");
+        self.committed_bytes -= bytes;
+        self.shared_bytes -= bytes;
     }
 
     pub(crate) fn on_resigned(&mut self, group: Point) {
@@ -217,9 +237,15 @@ impl Growth {
         self.wants_permit = false;
     }
 
-    /// Asks for the permit or returns it, at the end of a turn.
+    /// Asks for the permit, returns it, or asks about the followers, at the end of a turn.
     #[inline]
     pub(crate) fn next_report(&mut self) -> Option<PermitReport> {
+        if self.committed_bytes > self.share.unwrap_or(0) / COMMITTED_DIVISOR
+            && self.awaited_bytes.is_none()
+        {
+            self.awaited_bytes = Some(self.committed_bytes);
+            return Some(PermitReport::AwaitsFollowers);
+        }
         if matches!(self.permit, Permit::Held(_)) && !self.is_permit_detained {
             self.permit = Permit::Committing;
         }

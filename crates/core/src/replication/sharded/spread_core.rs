@@ -57,6 +57,7 @@ impl SpreadCore {
             Order::Lead(group, order) => self.lead(group, order, cx, links, cores),
             Order::Readable(groups) => coordinator(cx.engine).set_readable(&groups),
             Order::GrowthShare(bytes) => coordinator(cx.engine).set_growth_share(bytes),
+            Order::GrowthStored => coordinator(cx.engine).on_growth_stored(),
             Order::Permit(spaces) => {
                 cx.engine.coordinate(cx.now, links, |coordinator, turn| {
                     coordinator.on_permit(spaces, turn)

@@ -3,7 +3,8 @@
 //! A follower holds other keys than its leader, and follows several leaders. It would have to drop a group's keys for an
 //! entry that does not fit. So each node reports how much it can still store, in two parts:
 //!
-//! - The *shared* part is divided among the cores of all nodes. A core's uncommitted writes stay within its share.
+//! - The *shared* part is divided among the cores of all nodes. A core's writes stay within its share until all
+//!   followers have stored them.
 //! - A write that needs more waits for the *permit*, which lets one core in the cluster use the other part. The write
 //!   runs out of memory if that is too little.
 //!
@@ -26,6 +27,8 @@ use ringlane_types::time::Instant;
 const SHARED_DIVISOR: u64 = 5;
 /// How long the permit waits for a follower that no quorum needs.
 const STORE_TIME_MAX: Duration = Duration::from_secs(1);
+/// How long a share waits for such a follower. One that has not even replied by then is about to lose its link.
+const SHARE_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The bytes that a node can still store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,11 +77,34 @@ enum Claim {
     None,
     Collecting,
     Lent,
-    /// The followers have yet to store these ends of the logs.
-    Storing {
-        ends: Vec<(GroupKey, Position)>,
-        until: Option<Instant>,
-    },
+    Storing(Unstored),
+}
+
+/// The ends of this node's logs that some followers have yet to store.
+#[derive(Debug, PartialEq, Eq)]
+struct Unstored {
+    ends: Vec<(GroupKey, Position)>,
+    until: Option<Instant>,
+}
+
+impl Unstored {
+    fn of(groups: &Groups) -> Self {
+        let ends = groups.iter().filter_map(|group| {
+            let leader = group.replica().filter(|replica| replica.is_serving())?;
+            Some((group.arcs().first(), leader.progress().data?))
+        });
+        Self { ends: ends.collect(), until: None }
+    }
+
+    /// Whether the followers have stored them, or have had `time_max` since the first call.
+    fn is_over(&mut self, groups: &Groups, time_max: Duration, now: Instant) -> bool {
+        self.ends.retain(|(group, end)| {
+            let mut members =
+                groups.at(*group).replica().into_iter().flat_map(|it| it.acknowledged());
+            members.any(|member| member.stored < end.index)
+        });
+        self.ends.is_empty() || now >= *self.until.get_or_insert(now.after(time_max))
+    }
 }
 
 /// The notices that a node has received and sent.
@@ -97,6 +123,8 @@ pub(crate) struct SpaceReports {
     /// The cores that want the permit.
     cores: VecDeque<u32>,
     claim: Claim,
+    /// The cores whose shares wait for the followers.
+    awaiting: Vec<(u32, Unstored)>,
     request_number: u64,
     /// What the cores know.
     share: Option<u64>,
@@ -115,6 +143,7 @@ impl SpaceReports {
             requesters: VecDeque::new(),
             cores: VecDeque::new(),
             claim: Claim::None,
+            awaiting: Vec::new(),
             request_number: 1,
             share: None,
             has_changed: false,
@@ -157,25 +186,23 @@ impl SpaceReports {
                     self.claim == Claim::Lent && self.cores[0] == core,
                     "OnePermit: the core had the permit"
                 );
-                let ends = groups.iter().filter_map(|group| {
-                    let leader = group.replica().filter(|replica| replica.is_serving())?;
-                    Some((group.arcs().first(), leader.progress().data?))
-                });
-                self.claim = Claim::Storing { ends: ends.collect(), until: None };
+                self.claim = Claim::Storing(Unstored::of(groups));
+            }
+            PermitReport::AwaitsFollowers => {
+                return self.awaiting.push((core, Unstored::of(groups)));
             }
         }
         self.has_changed = true;
     }
 
-    /// Gives up the permit once the followers have the writes that were made with it.
-    pub(crate) fn review(&mut self, groups: &Groups, now: Instant) {
-        let Claim::Storing { ends, until } = &mut self.claim else { return };
-        ends.retain(|(group, end)| {
-            let mut members =
-                groups.at(*group).replica().into_iter().flat_map(|it| it.acknowledged());
-            members.any(|member| member.stored < end.index)
-        });
-        if ends.is_empty() || now >= *until.get_or_insert(now.after(STORE_TIME_MAX)) {
+    /// Gives up the permit once the followers have the writes that were made with it. Calls `on_stored` for each
+    /// core whose share no longer waits for them.
+    pub(crate) fn review(&mut self, groups: &Groups, now: Instant, mut on_stored: impl FnMut(u32)) {
+        let is_over = |(_, ends): &mut (u32, Unstored)| ends.is_over(groups, SHARE_TIME_MAX, now);
+        self.awaiting.extract_if(.., is_over).for_each(|(core, _)| on_stored(core));
+        if let Claim::Storing(ends) = &mut self.claim
+            && ends.is_over(groups, STORE_TIME_MAX, now)
+        {
             self.release();
         }
     }
@@ -248,7 +275,7 @@ impl SpaceReports {
         let is_asked = match self.claim {
             Claim::None => false,
             Claim::Collecting => self.first_without_grant().is_none_or(|next| node <= next),
-            Claim::Lent | Claim::Storing { .. } => true,
+            Claim::Lent | Claim::Storing(_) => true,
         };
         Notice {
             space: self.own,
