@@ -290,7 +290,7 @@ impl EvictionView<'_> {
     }
 
     /// Classifies an item: dead, alive, or not evictable.
-    #[inline]
+    #[inline(always)]
     pub fn classify(&self, head: Head) -> ChunkState {
         let held = self.slab.page(self.slab.page_of(head.item)).held > 0;
         if head.item == self.guard || !head.is_item() || held && self.pins.is_pinned(head.item) {

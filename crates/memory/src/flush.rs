@@ -74,7 +74,7 @@ impl FlushedVersions {
 
 impl Flush {
     /// Whether the item was stored before a flush that covers it.
-    #[inline]
+    #[inline(always)]
     pub fn is_flushed(&self, head: &Head, memory: &Memory) -> bool {
         let epoch = head.epoch();
         let is_past = epoch != self.epoch;

@@ -91,7 +91,7 @@ fn is_new(head: &Head, now: Instant, items: &Items) -> bool {
 }
 
 /// Whether an item is a large collection, whose eviction frees many chunks to gain one.
-#[inline]
+#[inline(always)]
 pub(super) fn is_live_collection(head: &Head, now: Instant, items: &Items) -> bool {
     head.is_typed() && head.chain(items.memory()).is_some() && !items.view(now).is_dead(head)
 }

@@ -79,6 +79,7 @@ impl Items {
         class.item_bytes += item_bytes as u64;
     }
 
+    #[inline]
     pub(crate) fn account_out(&mut self, head: &Head) {
         self.flush.count_out(head.database(self.slab.memory()), head.epoch());
         let item_bytes = head.shape(self.slab.memory()).item_bytes();
