@@ -332,7 +332,7 @@ impl Slab {
 
     /// Allocates a chunk of `class` from a page that has a free chunk. The chunk's header is not
     /// written.
-    #[inline(always)]
+    #[inline]
     pub fn allocate(&mut self, class: u8) -> Option<ItemRef> {
         let owner = &mut self.classes[class as usize];
         let number = owner.open_head;

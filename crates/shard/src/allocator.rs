@@ -102,7 +102,7 @@ impl Allocator {
 
     /// Allocates chunks for an item of `shape`, evicting where needed. Writes only the pieces'
     /// marks. Returns the item and its chain record.
-    #[inline]
+    #[inline(always)]
     pub(super) fn allocate_item(
         &mut self,
         shape: &Shape,
@@ -245,7 +245,7 @@ impl Allocator {
     }
 
     /// The item of `class` that the policy would evict.
-    #[inline]
+    #[inline(always)]
     fn victim(&mut self, class: u8, now: Instant, items: &mut Items) -> Option<Head> {
         debug_assert!(self.evicts_any_key);
         let victim = self.policy.victim(&items.view(now), class);

@@ -80,6 +80,7 @@ impl Items {
     }
 
     /// Frees the chunks of an item that is in neither the index nor the wheel.
+    #[inline(always)]
     pub(super) fn free_item(&mut self, item: ItemRef, chain: u32, observers: &mut Observers) {
         if chain == NO_CHAIN {
             self.slab_mut().free(item);
