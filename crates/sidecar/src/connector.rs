@@ -190,15 +190,18 @@ impl Connector {
 
     /// `options` are added to the startup message, unless the host refuses them.
     pub async fn connect(&self, options: &str) -> Result<Connected, Failure> {
-        let connected = self.search(options).await?;
+        let (connected, have_replied) = self.search(options).await?;
         if let Some(candidate) = &connected.candidate {
-            self.primary.adopt(candidate)?;
+            let admitted = self.primary.admit(candidate, have_replied);
+            admitted.inspect_err(|_| self.primary.reject(candidate))?;
+            self.primary.adopt(candidate);
         }
         Ok(connected)
     }
 
     /// Finds the first server that fits, or with [`Self::tracks_primary`] the first of the best.
-    async fn search(&self, options: &str) -> Result<Connected, Failure> {
+    /// Also returns whether all other servers that it has tried have shown their role.
+    async fn search(&self, options: &str) -> Result<(Connected, bool), Failure> {
         let mut failures = Vec::new();
         let mut postponed = Vec::new();
         let mut best = None;
@@ -211,15 +214,17 @@ impl Connector {
                     continue;
                 }
                 match self.connect_by(route, options).await {
-                    Ok(found) if found.standing() == Standing::Writable => return Ok(found),
+                    Ok(found) if found.standing() == Standing::Writable => {
+                        return Ok((found, true));
+                    }
                     Ok(found) => best = Some(found.or_earlier(best)),
                     Err(failure) => failures.push((host, failure)),
                 }
             }
         }
         for route in postponed {
-            if best.as_ref().is_some_and(|it| it.standing() > Standing::Standby) {
-                break;
+            if let Some(best) = best.take_if(|it| it.standing() > Standing::Standby) {
+                return Ok((best, false));
             }
             match self.connect_by(route, options).await {
                 Ok(found) => best = Some(found.or_earlier(best)),
@@ -227,7 +232,7 @@ impl Connector {
             }
         }
         if let Some(best) = best {
-            return Ok(best);
+            return Ok((best, failures.iter().all(|(_, failure)| failure.is_of_role)));
         }
         let named = failures.into_iter().map(|(host, failure)| match self.hosts.len() {
             1 => failure,
@@ -255,9 +260,12 @@ impl Connector {
         Some(Writable { host: &self.hosts[route.host].name, candidate, timeline })
     }
 
-    /// Shuffles hosts or addresses, if `load_balance_hosts` asks for that.
-    fn balanced<T: std::hash::Hash>(&self, mut list: Vec<T>) -> Vec<T> {
-        if self.hosts[0].config.get_load_balance_hosts() == LoadBalanceHosts::Random {
+    /// Shuffles hosts or addresses, if `load_balance_hosts` asks for that. The search for the primary
+    /// has a fixed order, or it would alternate between two servers that accept writes.
+    fn balanced<T: std::hash::Hash + Ord>(&self, mut list: Vec<T>) -> Vec<T> {
+        if self.tracks_primary {
+            list.sort();
+        } else if self.hosts[0].config.get_load_balance_hosts() == LoadBalanceHosts::Random {
             let random = RandomState::new();
             list.sort_by_key(|it| random.hash_one(it));
         }
@@ -289,7 +297,7 @@ impl Connector {
         let began = Instant::now();
         let work = async {
             let (client, socket, route) = self.negotiate(route, options).await?;
-            let candidate = self.examine(&client, route.host).await?;
+            let candidate = self.examine(&client).await?;
             Ok(Connected { client, socket, route, candidate })
         };
         let result = within(self.timeout(), work).await;
@@ -304,13 +312,16 @@ impl Connector {
     }
 
     /// Fails as in an outage unless the server fits.
-    async fn examine(&self, client: &Client, host: usize) -> Result<Option<Candidate>, Failure> {
+    async fn examine(&self, client: &Client) -> Result<Option<Candidate>, Failure> {
         if !self.tracks_primary {
             return self.role.check(client).await.map(|()| None);
         }
-        let candidate = Candidate::read(client, host).await?;
-        let fits = self.role.check(client).await.and_then(|()| self.primary.admit(&candidate));
-        fits.inspect_err(|_| self.primary.reject(&candidate))?;
+        let candidate = Candidate::read(client).await?;
+        let fits = self.role.check(client).await;
+        fits.map_err(|failure| {
+            self.primary.reject(&candidate);
+            if candidate.standing < Standing::Writable { failure.of_role() } else { failure }
+        })?;
         Ok(Some(candidate))
     }
 
@@ -363,8 +374,7 @@ impl Connector {
 fn may_depend_on_tls(error: &Error) -> bool {
     match error.code() {
         // PgBouncer reports every refusal as a protocol violation.
-        Some(code) => [SqlState::INVALID_AUTHORIZATION_SPECIFICATION, SqlState::PROTOCOL_VIOLATION]
-            .contains(code),
+        Some(code) => code.code().starts_with("28") || *code == SqlState::PROTOCOL_VIOLATION,
         // The driver shows the kind of an error only in its message.
         None => error.to_string().contains("TLS"),
     }

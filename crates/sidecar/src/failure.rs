@@ -32,11 +32,18 @@ pub struct Failure {
     pub kind: Kind,
     message: String,
     sqlstate: Option<String>,
+    /// The server has replied, but does not fit `target_session_attrs`.
+    pub is_of_role: bool,
 }
 
 impl Failure {
     pub fn new(kind: Kind, message: impl fmt::Display) -> Self {
-        Self { kind, message: message.to_string().replace(char::is_control, " "), sqlstate: None }
+        let message = message.to_string().replace(char::is_control, " ");
+        Self { kind, message, sqlstate: None, is_of_role: false }
+    }
+
+    pub fn of_role(self) -> Self {
+        Self { is_of_role: true, ..self }
     }
 
     /// An error that PostgreSQL has sent, from the given function of its source code.

@@ -1,11 +1,11 @@
 //! Keeps all connections of a sidecar that follows tables on the current primary.
 //!
 //! A former primary can keep running with old rows, and still fit `target_session_attrs`. Two rules
-//! leave it. A new connection takes the server with the best [`Standing`], and never another host
-//! with a worse standing than before. And the newest connection decides: those to other servers fail.
+//! leave it. A new connection takes the server with the best [`Standing`], and one with a worse
+//! standing than before only if all others have replied. And the newest connection decides: those to other servers fail.
 //!
-//! A primary that has become read-only may have a successor that cannot be reached, or may only be
-//! under maintenance. Its rows are still loaded, but the stream stops.
+//! A primary that has become read-only may have a successor outside the URL, or may only be under
+//! maintenance. Its rows are still loaded, but the stream stops.
 //!
 //! If the former primary still accepts writes and comes first, libpq takes it too, and either server
 //! may be the application's. The promoted one is then its *rival*, which stops the stream.
@@ -36,8 +36,6 @@ pub enum Standing {
 pub struct Candidate {
     /// Tells it from other servers.
     started_at: String,
-    /// The place of its host in the URL.
-    host: usize,
     pub standing: Standing,
 }
 
@@ -46,7 +44,6 @@ pub struct Candidate {
 pub struct Primary {
     /// The start time of the server, unless that no longer fits.
     started_at: Option<String>,
-    host: usize,
     /// The best standing so far.
     standing: Standing,
     /// Whether the server's standing is worse than that.
@@ -67,7 +64,7 @@ pub struct Writable<'w> {
 pub struct Tracker(watch::Sender<Primary>);
 
 impl Candidate {
-    pub async fn read(client: &Client, host: usize) -> Result<Self, Failure> {
+    pub async fn read(client: &Client) -> Result<Self, Failure> {
         let row = first_row(client, SERVER).await?;
         let standing = if row.get(1) == Some("t") {
             Standing::Standby
@@ -76,7 +73,7 @@ impl Candidate {
         } else {
             Standing::ReadOnly { timeline: timeline(client).await? }
         };
-        Ok(Self { started_at: row.get(0).ok_or_else(malformed)?.into(), host, standing })
+        Ok(Self { started_at: row.get(0).ok_or_else(malformed)?.into(), standing })
     }
 }
 
@@ -91,13 +88,14 @@ fn malformed() -> Failure {
 }
 
 impl Tracker {
-    /// Fails as in an outage if another host has had a better server.
-    pub fn admit(&self, candidate: &Candidate) -> Result<(), Failure> {
-        let primary = self.0.borrow();
+    /// Fails as in an outage if a better server has been adopted before. A read-only server passes if
+    /// all other addresses `have_replied`, so that none of them hides its successor.
+    pub fn admit(&self, candidate: &Candidate, have_replied: bool) -> Result<(), Failure> {
+        let best = self.0.borrow().standing;
         let message = match candidate.standing {
-            standing if standing >= primary.standing => return Ok(()),
+            standing if standing >= best => return Ok(()),
             Standing::Standby => "the server is a standby, whose rows lag",
-            _ if candidate.host == primary.host => return Ok(()),
+            _ if have_replied => return Ok(()),
             _ => {
                 "the server is read-only, and taken for a former primary \
                  (if it is the right one, restart the sidecar)"
@@ -107,19 +105,16 @@ impl Tracker {
     }
 
     /// Makes a server the primary.
-    pub fn adopt(&self, candidate: &Candidate) -> Result<(), Failure> {
-        self.admit(candidate)?;
+    pub fn adopt(&self, candidate: &Candidate) {
         self.0.send_if_modified(|primary| {
             if primary.started_at.as_ref() != Some(&candidate.started_at) {
                 primary.rival = None;
             }
-            primary.host = candidate.host;
             primary.is_demoted = candidate.standing < primary.standing;
             primary.standing = primary.standing.max(candidate.standing);
             let former = primary.started_at.replace(candidate.started_at.clone());
             former.is_some_and(|it| it != candidate.started_at)
         });
-        Ok(())
     }
 
     /// Leaves a server that does not fit, if it is the primary and has lost its standing.

@@ -87,7 +87,7 @@ fn a_read_only_former_primary_is_left_whatever_the_url_allows() {
 #[test]
 fn two_servers_that_accept_writes_raise_the_alert_until_one_is_read_only() {
     let primary = require!(Postgresql::start_logical(), "PostgreSQL");
-    let role = "target_session_attrs=read-write";
+    let role = "target_session_attrs=read-write&load_balance_hosts=random";
     let (mut setup, standby) = follow_pair("rival", primary, role, HASTY);
     assert_eq!(standby.query("SELECT pg_promote()"), "t");
     standby.query("UPDATE items SET n = 1");
@@ -136,6 +136,19 @@ fn a_single_host_that_turns_read_only_is_still_read_and_raises_the_alert() {
 
     setup.query("BEGIN READ WRITE; ALTER DATABASE postgres RESET ALL; COMMIT");
     wait_for_rows(&setup, "SELECT count(*) FROM pg_stat_replication", "1");
+}
+
+#[test]
+fn a_read_only_primary_serves_rows_until_its_standby_stops_replying() {
+    let primary = require!(Postgresql::start_logical(), "PostgreSQL");
+    let role = "target_session_attrs=primary";
+    let (mut setup, mut standby) = follow_pair("hidden", primary, role, HASTY);
+    setup.query("ALTER DATABASE postgres SET default_transaction_read_only = on");
+    setup.sidecar.wait_for_log("may be a former primary");
+    setup.wait_for_value("items:2", &item(2, 0));
+    // It could have been promoted, and other sidecars could be streaming from it.
+    standby.kill();
+    wait_for("a failed read", || setup.get("items:3").starts_with('-'));
 }
 
 #[test]
