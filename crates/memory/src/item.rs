@@ -329,6 +329,11 @@ impl Head {
         is_placeholder(self.marks, self.flags(memory), self.value_bytes(memory))
     }
 
+    /// Whether the item is a placeholder for a value that someone is fetching.
+    pub fn is_lease(&self, memory: &Memory) -> bool {
+        !self.has(STALE) && self.is_placeholder(memory)
+    }
+
     /// Whether the item is a row of the mode `follow`.
     pub fn is_followed_row(&self, memory: &Memory) -> bool {
         is_followed_row(self.marks, self.flags(memory))

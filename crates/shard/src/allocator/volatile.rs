@@ -26,6 +26,12 @@ const SAMPLE_BUCKETS: u64 = 32;
 /// Keys with their ranks.
 type Sample = ArrayVec<(u64, Head), SAMPLE_KEYS>;
 
+/// Whether an item stays while there are rows to evict. The lease of a load has the shortest TTL, and often the
+/// only one, but the load fails without it.
+fn outlasts_rows(head: &Head, items: &Items) -> bool {
+    items.row_pages.count() > 0 && head.is_lease(items.memory())
+}
+
 impl Allocator {
     /// Whether a policy that must keep some keys may have others to evict.
     pub(super) fn has_victims(&self, items: &Items) -> bool {
@@ -101,6 +107,7 @@ impl Allocator {
             keys,
             |allocator, items, head| {
                 allocator.may_evict(head, items)
+                    && !outlasts_rows(head, items)
                     && is_whole(items, head)
                     && allocator.rank(head, now, items) <= quartile
             },
@@ -108,8 +115,14 @@ impl Allocator {
         true
     }
 
-    /// Empty only if no key can be evicted.
+    /// Empty only if no key can be evicted, or rows should be.
     fn sample_volatile(&self, now: Instant, items: &Items) -> Sample {
+        let mut sample = self.sample_candidates(now, items);
+        sample.retain(|(_, head)| !outlasts_rows(head, items));
+        sample
+    }
+
+    fn sample_candidates(&self, now: Instant, items: &Items) -> Sample {
         let mut sample = Sample::new();
         if !self.has_volatile_victims(items) {
             return sample;

@@ -3,7 +3,7 @@
 use crate::items::Items;
 use crate::keyspace::Keyspace;
 use crate::observers::dirty::{DirtyEntry, first_due};
-use ringlane_memory::item::{Head, STALE};
+use ringlane_memory::item::Head;
 use ringlane_types::backing::{DIRTY_SHIFT, WriteMode, is_dirty, row_digest, value_digest};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::time::{Deadline, Instant};
@@ -12,7 +12,7 @@ const SHIFT_MILLIS: u64 = DIRTY_SHIFT.as_millis() as u64;
 
 /// Whether the item stands for a row that is being loaded.
 pub(super) fn is_lease(head: &Head, items: &Items) -> bool {
-    !head.has(STALE) && head.is_placeholder(items.memory())
+    head.is_lease(items.memory())
 }
 
 /// The digest of the row for which an item stands.

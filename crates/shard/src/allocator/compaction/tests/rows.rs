@@ -18,9 +18,16 @@ impl Bench {
 
     /// Loads a row that has no TTL. Returns false if there is no memory for it.
     fn load_row(&mut self, key: &str, bytes: usize) -> bool {
+        self.lease_row(key).is_some_and(|version| self.fill_row(key, version, bytes))
+    }
+
+    fn lease_row(&mut self, key: &str) -> Option<u64> {
         let lease = Operation::Call(Call::new(KeyCommand::Lease, Arguments(&[])));
-        let Response::Backing(leased) = self.execute(key, lease) else { return false };
-        let version = leased.version;
+        let Response::Backing(leased) = self.execute(key, lease) else { return None };
+        Some(leased.version)
+    }
+
+    fn fill_row(&mut self, key: &str, version: u64, bytes: usize) -> bool {
         let value = value_of(key, bytes);
         let mut row = Vec::new();
         LoadedRow { version, flags: 0, ttl_millis: Some(0), value: Some(&value) }.write(&mut row);
@@ -50,6 +57,23 @@ fn rows_give_way_to_other_keys_under_every_policy_that_keeps_keys() {
         assert_eq!(bench.shard.gauges().items, kept as u64, "{name}: only rows were evicted");
         assert!((0..150).all(|it| bench.has(&format!("early{}", 10 * it))), "{name}");
         bench.shard.check_invariants();
+    }
+}
+
+#[test]
+fn a_full_shard_evicts_rows_before_the_leases_of_other_loads() {
+    for (name, eviction) in Eviction::NAMES.into_iter().filter(|(_, it)| !it.evicts_any_key()) {
+        let mut bench = Bench::new(eviction, 4 * MIB, 1);
+        bench.declare("row:", 1);
+        for batch in 0..40 {
+            let keys = Vec::from_iter((0..25).map(|number| format!("row:{batch}.{number}")));
+            let versions = Vec::from_iter(keys.iter().map(|key| bench.lease_row(key).unwrap()));
+            for (key, version) in keys.iter().zip(versions) {
+                assert!(bench.fill_row(key, version, 8000), "{name} {key}");
+                bench.shard.maintain(bench.now, 16);
+            }
+        }
+        assert!(bench.shard.counters().evictions > 0, "{name}");
     }
 }
 
