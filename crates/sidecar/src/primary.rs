@@ -34,7 +34,7 @@ pub enum Standing {
 
 /// The server of a connection, as it was when that was opened.
 pub struct Candidate {
-    /// Tells it from other servers.
+    /// Distinguishes it from other servers.
     started_at: String,
     pub standing: Standing,
 }

@@ -39,9 +39,12 @@ const RATE: u32 = 50_000;
 /// Which server is assessed, and how.
 #[derive(Args, Debug)]
 pub(crate) struct AssessArguments {
-    /// redis://[USER:PASSWORD@]HOST[:PORT], rediss:// for TLS, or the path of a unix socket; one for
-    /// each primary of a Redis Cluster
-    #[arg(value_name = "URL", required = true)]
+    #[arg(
+        value_name = "URL",
+        required = true,
+        help = "redis://[USER:PASSWORD@]HOST[:PORT], rediss:// for TLS, or the path of a unix socket; \
+                one for each primary of a Redis Cluster"
+    )]
     urls: Vec<String>,
     /// Scan only about this many keys of each database, and extrapolate [default: all]
     #[arg(long, value_name = "COUNT")]

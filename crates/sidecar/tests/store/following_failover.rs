@@ -43,7 +43,7 @@ const UNAUDITED: &str = "max-lag = '1h'\naudit-rows = 0\n";
 const HASTY: &str = "max-lag = '1s'\naudit-rows = 0\n";
 
 /// Follows [`ITEMS`] through a URL with a primary and its standby, which it returns too.
-fn follow_pair(
+fn start_pair(
     name: &str,
     primary: Postgresql,
     parameters: &str,
@@ -64,7 +64,7 @@ fn a_read_only_former_primary_is_left_whatever_the_url_allows() {
     let read_only = "options=-c%20default_transaction_read_only%3Don";
     for parameters in ["target_session_attrs=primary", "target_session_attrs=any", "", read_only] {
         let primary = require!(Postgresql::start_logical(), "PostgreSQL");
-        let (mut setup, standby) = follow_pair("any-role", primary, parameters, UNAUDITED);
+        let (mut setup, standby) = start_pair("any-role", primary, parameters, UNAUDITED);
         switch_over(&setup, &standby);
         standby.query("UPDATE items SET n = 1");
         setup.wait_for_value("items:1", &item(1, 1));
@@ -88,7 +88,7 @@ fn a_read_only_former_primary_is_left_whatever_the_url_allows() {
 fn two_servers_that_accept_writes_raise_the_alert_until_one_is_read_only() {
     let primary = require!(Postgresql::start_logical(), "PostgreSQL");
     let role = "target_session_attrs=read-write&load_balance_hosts=random";
-    let (mut setup, standby) = follow_pair("rival", primary, role, HASTY);
+    let (mut setup, standby) = start_pair("rival", primary, role, HASTY);
     assert_eq!(standby.query("SELECT pg_promote()"), "t");
     standby.query("UPDATE items SET n = 1");
     let complaint = format!("127.0.0.1:{} has been promoted", standby.query("SHOW port"));
@@ -142,7 +142,7 @@ fn a_single_host_that_turns_read_only_is_still_read_and_raises_the_alert() {
 fn a_read_only_primary_serves_rows_until_its_standby_stops_replying() {
     let primary = require!(Postgresql::start_logical(), "PostgreSQL");
     let role = "target_session_attrs=primary";
-    let (mut setup, mut standby) = follow_pair("hidden", primary, role, HASTY);
+    let (mut setup, mut standby) = start_pair("hidden", primary, role, HASTY);
     setup.query("ALTER DATABASE postgres SET default_transaction_read_only = on");
     setup.sidecar.wait_for_log("may be a former primary");
     setup.wait_for_value("items:2", &item(2, 0));

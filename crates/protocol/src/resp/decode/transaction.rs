@@ -179,7 +179,7 @@ impl RespDecoder {
     /// The variant of `next_collected` for planning, before the transaction is known to execute.
     /// Skips commands that concern only the connection.
     pub fn next_planned<'b>(&mut self, commands: &'b [u8], context: &Context<'b>) -> Step<'b> {
-        // Most commands have fewer than ten words and a short name, whose initial is enough to tell.
+        // Most commands have fewer than ten words and a short name, whose initial rules out these two.
         let is_other = matches!(commands, [b'*', _, b'\r', _, _, _, b'\r', _, initial, ..]
             if !initial.eq_ignore_ascii_case(&b'C'));
         if !is_other
