@@ -753,7 +753,8 @@ fn small_writes_stay_within_the_memory_of_a_follower_that_stalls() {
         })
         .unwrap();
     fill(&mut cluster, full, 330, "NX");
-    cluster.simulation.inject(Fault::Pause, stalled, SECOND);
+    // From half of `dead_after` on, the node would count as failed.
+    cluster.simulation.inject(Fault::Pause, stalled, SECOND / 5);
     let store = |key| cluster.try_all(0, [format!("SETRANGE {{{grown}}}{key} 49999 x")]).unwrap();
     let replies = Vec::from_iter((0..120).flat_map(store));
     cluster.simulation.pass(2 * SECOND);
