@@ -123,7 +123,7 @@ fn a_sentinel_port_has_no_data_and_no_messages_of_applications() {
         let info = call(&mut client, "INFO");
         let service = format!("master1:name=b,status=ok,address={},slaves=0", server.address());
         assert!(info.contains("redis_mode:sentinel\r") && info.contains(&service), "{info}");
-        assert!(!info.contains("role:") && !info.contains("db0"), "{info}");
+        assert!(!info.contains("role:") && !info.contains("db0:"), "{info}");
         let refused = "GET key,MGET key key,SET key new,DEL key,MULTI,FLUSHALL,KEYS *,MONITOR,\
                        PUBLISH a b,SSUBSCRIBE a,CLIENT TRACKING ON BCAST,CLUSTER SLOTS,EVAL x 0";
         for command in refused.split(',').chain([&*long_set]) {
