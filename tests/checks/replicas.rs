@@ -18,6 +18,7 @@ use group::Group;
 
 mod cases;
 mod departures;
+mod expired_fields;
 pub mod group;
 mod large_keys;
 mod learners;

@@ -7,6 +7,7 @@
 use arrayvec::ArrayVec;
 
 use crate::cluster::{PeerOutbox, ReplicaRequest};
+use crate::storage::Storage;
 use crate::transaction::claims::is_claim;
 use crate::transaction::locks::QueuedRequest;
 use crate::{BATCH, Engine, LoadingState, Outcome};
@@ -248,13 +249,15 @@ impl Engine {
     /// Removes a slice of the expired fields of hashes. Returns whether more are left.
     #[inline]
     pub fn sweep_fields(&mut self, now: Instant) -> bool {
-        let shard = &mut self.storage.shard;
+        let Storage { shard, cluster, .. } = &mut self.storage;
         // A collection that is loaded in parts must stay as it is until the last part.
         self.admission.loading() == LoadingState::Full
             && !self.admission.is_follower()
             && !shard.is_mid_transaction()
-            && shard.sweep_fields(self.transactions.log_time().unwrap_or(now), |hash| {
-                self.transactions.locks.hold(hash)
-            })
+            && shard.sweep_fields(
+                self.transactions.log_time().unwrap_or(now),
+                |hash| self.transactions.locks.hold(hash),
+                |key| cluster.as_ref().is_some_and(|it| it.coordinator().follows(key)),
+            )
     }
 }

@@ -58,7 +58,7 @@ pub fn run(bytes: &[u8]) {
         pair.is_sliced = choice & 1 == 0;
         match choice >> 4 {
             0 | 1 => pair.now = pair.now.after(Duration::from_millis(4 * u64::from(input.byte()))),
-            2 => _ = pair.shard.sweep_fields(pair.now, |_| false),
+            2 => _ = pair.shard.sweep_fields(pair.now, |_| false, |_| false),
             _ => {}
         }
         let (function, words) = elements.command(input);
@@ -158,7 +158,7 @@ impl Pair {
         self.shard = loaded;
         self.compare_all();
         self.now = self.now.after(Duration::from_secs(10));
-        while self.shard.sweep_fields(self.now, |_| false) {}
+        while self.shard.sweep_fields(self.now, |_| false, |_| false) {}
         self.compare_all();
         assert_eq!(self.ask(KeyCommand::HSweep, &[]), ["0"], "sweeps have left nothing");
         let (key, operation) = (&b"hash"[..], Operation::Get(Get::INSPECT));

@@ -10,7 +10,7 @@ use crate::commands::words;
 const KILOBYTES: usize = 4000;
 
 /// Nodes whose messages hold less than a large key, and that can pause without losing their links.
-fn shape() -> Shape {
+pub(super) fn shape() -> Shape {
     let mut shape = Group::shape(3, 1);
     shape.config.memory_bytes = 64 << 20;
     shape.config.cluster.as_mut().unwrap().rebalance_bytes_per_second = 1 << 20;
@@ -22,7 +22,7 @@ fn shape() -> Shape {
 }
 
 /// Repeats a command with a long `TEXT`, and a growing `N`.
-fn grow(group: &mut Group, command: &str, numbers: std::ops::Range<usize>) {
+pub(super) fn grow(group: &mut Group, command: &str, numbers: std::ops::Range<usize>) {
     let add = |it| {
         words(&command.replace("TEXT", &format!("{it:01000}")).replace(" N", &format!(" {it}")))
     };

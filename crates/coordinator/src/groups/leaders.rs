@@ -78,6 +78,12 @@ impl Coordinator {
         leader.is_some_and(|(node, _)| node == self.topology.me)
     }
 
+    /// Whether `key` belongs to a group that this core does not serve, and so changes only by its log.
+    pub fn follows(&self, key: Key<'_>) -> bool {
+        self.mode().routes_by_group()
+            && self.topology.leading.at(self.point_of(key)).is_none_or(|it| it.quorums.is_none())
+    }
+
     /// Has the next tick route all operations that wait.
     pub(crate) fn wake_waiting(&mut self) {
         self.chains

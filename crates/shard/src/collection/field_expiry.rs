@@ -21,6 +21,7 @@ use ringlane_memory::item::Head;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
+use ringlane_types::key::Key;
 use ringlane_types::request::{ItemRef, Operation, Request, Response};
 use ringlane_types::time::Instant;
 use ringlane_types::{PackedForm, ValueType};
@@ -88,7 +89,15 @@ impl FieldExpiry {
 impl Shard {
     /// Removes one slice of expired fields, skipping locked keys. Returns true if more work
     /// remains.
-    pub fn sweep_fields(&mut self, now: Instant, is_locked: impl Fn(KeyHash) -> bool) -> bool {
+    ///
+    /// A hash that `is_followed` stays until its leader logs the removal, even without a live field.
+    /// The log may still bring further parts of it, or change its TTL.
+    pub fn sweep_fields(
+        &mut self,
+        now: Instant,
+        is_locked: impl Fn(KeyHash) -> bool,
+        is_followed: impl Fn(Key<'_>) -> bool,
+    ) -> bool {
         self.observers.end_stale_readings(now, &mut self.items);
         if self.overdue.is_some() {
             return false;
@@ -98,7 +107,7 @@ impl Shard {
             self.items.add_work(HASH_WORK);
             match is_locked(hash) {
                 true => self.expiry.record(hash, now.after(RETRY)),
-                false => self.sweep_hash(hash, now),
+                false => self.sweep_hash(hash, now, &is_followed),
             }
             if self.items.work().wrapping_sub(work) >= WORK_MAX {
                 return true;
@@ -132,7 +141,7 @@ impl Shard {
         }
     }
 
-    fn sweep_hash(&mut self, hash: KeyHash, now: Instant) {
+    fn sweep_hash(&mut self, hash: KeyHash, now: Instant, is_followed: impl Fn(Key<'_>) -> bool) {
         let memory = self.items.memory();
         let is_it = |item| self.items.hash_of(&Head::read(memory, item)) == hash;
         let Some((_, item)) = self.items.index().find(memory, hash, is_it) else { return };
@@ -143,6 +152,10 @@ impl Shard {
         let call = Call::new(KeyCommand::HSweep, Arguments(b""));
         let request = Request { key: &key, hash, operation: Operation::Call(call) };
         if self.versions.has_tombstones() && live == 0 {
+            if is_followed(request.full_key()) {
+                // This node may come to lead it.
+                return self.expiry.record(hash, now.after(REPLICA_DELAY));
+            }
             self.items.run_deferred_free(&mut self.observers);
             self.observers.resolve_changes(&self.items, &self.versions);
             return self.changing(|shard| keyspace!(shard).remove_expired(&head, now));

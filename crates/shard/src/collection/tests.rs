@@ -219,7 +219,9 @@ fn more_hashes_than_the_agenda_holds_are_swept_unless_they_are_locked() {
     for (is_locked, left) in [(true, 1), (false, 0)] {
         for _ in 0..10 {
             bench.now = bench.now.after(Duration::from_millis(100));
-            while bench.shard.sweep_fields(bench.now, |hash| is_locked && hash == locked) {}
+            while bench.shard.sweep_fields(bench.now, |hash| is_locked && hash == locked, |_| false)
+            {
+            }
         }
         assert_eq!(bench.shard.gauges().items, left);
     }
@@ -240,7 +242,7 @@ fn a_reading_keeps_a_removed_collection_until_its_client_has_stopped() {
     }
     bench.shard.check_invariants();
     assert!(bench.read_on("list").ends_with(&long));
-    bench.shard.sweep_fields(bench.now.after(Duration::from_secs(60)), |_| false);
+    bench.shard.sweep_fields(bench.now.after(Duration::from_secs(60)), |_| false, |_| false);
     assert_eq!(bench.read_on("list"), "Miss");
     bench.shard.flush(Databases::ALL);
     while bench.shard.maintain(bench.now, 1000) {}
