@@ -59,6 +59,7 @@ pub use progress::{Pace, SliceProgress};
 pub use relocation::LocatedBlock;
 pub use scores::{read as read_score, written as written_score};
 use sequence::Sequence;
+pub use sequence::WIDE_BLOCK_BYTES_MAX;
 use sequence::fixed_width::Even;
 pub use streams::{Kept, Trim, name_missing_group};
 pub use thresholds::Thresholds;
@@ -145,6 +146,9 @@ impl Collection {
     /// Returns the packed form, or `None` if the collection has blocks. See
     /// [`CollectionContext::is_replicated`].
     pub fn packed(&mut self, is_replicated: bool) -> Option<&[u8]> {
+        if !is_replicated && self.elements.narrow().is_some() {
+            return self.elements.narrow();
+        }
         let plain = self.elements.packed()?;
         let is_even = match layout_of(self.value_type) {
             Layout::Ranked => {
@@ -172,6 +176,14 @@ impl Collection {
             packed.load(self.value_type, &plain);
             packed
         })
+    }
+
+    /// The first or last element of a list, unless that is so long that it lies in several chunks.
+    pub fn list_end<'m>(&'m self, is_first: bool, memory: &'m impl Memory) -> Option<&'m [u8]> {
+        let index = if is_first { 0 } else { self.count().checked_sub(1)? };
+        let beginning = self.elements.beginning_at(index, memory);
+        let (start, end) = layout::string(beginning);
+        beginning.get(start..end)
     }
 
     /// Number of the elements of a packed form.

@@ -32,7 +32,7 @@ pub(crate) const BLOCK_BYTES: usize = 2032;
 /// A block that is still filling has this fraction of the sequence's bytes to spare.
 const SPARE_DIVISOR: usize = 16;
 /// Long elements share a block up to this size.
-const WIDE_BLOCK_BYTES_MAX: usize = 4 * BLOCK_BYTES;
+pub const WIDE_BLOCK_BYTES_MAX: usize = 4 * BLOCK_BYTES;
 
 /// A position between elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +56,8 @@ pub(crate) struct Sequence {
     /// The header followed by all elements, unless there are blocks.
     packed: Vec<u8>,
     packed_count: usize,
+    /// The [narrow form](narrow_scores) of `packed`, if it was loaded from one and every change has fitted.
+    narrow: Vec<u8>,
     blocks: Blocks,
     /// Whether this is a secondary index over another sequence.
     pub(crate) is_index: bool,
@@ -77,12 +79,24 @@ pub(crate) fn hash(name: &[u8], seed: u64) -> u64 {
     xxh3_64_with_seed(name, seed) >> 16
 }
 
+/// Replaces a `range` of `bytes` with `new`.
+#[inline]
+fn splice_bytes(bytes: &mut Vec<u8>, Range { start, end }: Range<usize>, new: &[u8]) {
+    let used = bytes.len();
+    let length = used + new.len() - (end - start);
+    bytes.resize(length.max(used), 0);
+    bytes.copy_within(end..used, start + new.len());
+    bytes[start..start + new.len()].copy_from_slice(new);
+    bytes.truncate(length);
+}
+
 impl Sequence {
     pub(crate) fn new(layout: Layout) -> Self {
         Self {
             layout,
             packed: vec![0; COUNT_BYTES],
             packed_count: 0,
+            narrow: Vec::new(),
             blocks: Blocks::default(),
             is_index: false,
             is_timed: false,
@@ -105,9 +119,11 @@ impl Sequence {
     /// Replaces the contents with `packed`, in the current layout.
     pub(crate) fn load_packed(&mut self, packed: &[u8]) {
         assert!(self.is_packed(), "blocks have an owner");
+        self.narrow.clear();
         match Even::of(packed) {
             Some(_) if self.layout == Layout::Ranked => {
                 narrow_scores::expand(packed, &mut self.packed).expect("it was packed here");
+                self.narrow.extend_from_slice(packed);
             }
             Some(even) => even.expand(self.layout, packed, &mut self.packed),
             None => packed.clone_into(&mut self.packed),
@@ -132,6 +148,11 @@ impl Sequence {
         };
         self.packed[..COUNT_BYTES].copy_from_slice(&form.header(self.packed_count));
         Some(&self.packed)
+    }
+
+    /// The narrow form of a packed sorted set, if it is known without compacting the elements.
+    pub(crate) fn narrow(&self) -> Option<&[u8]> {
+        Some(&self.narrow[..]).filter(|narrow| !narrow.is_empty())
     }
 
     /// Iterates over the elements of a packed sequence.
@@ -446,7 +467,9 @@ impl Sequence {
         let (count, bytes) = (self.packed_count as u32, bytes.len() as u32);
         self.blocks_mut().begin(Block { id, count, bytes, order });
         self.label(Place::default(), memory);
-        (self.packed, self.packed_count) = (Vec::new(), 0);
+        self.packed = Vec::new();
+        self.narrow = Vec::new();
+        self.packed_count = 0;
         Ok(())
     }
 
@@ -607,6 +630,7 @@ impl Sequence {
     }
 
     fn become_empty(&mut self) {
+        self.narrow.clear();
         self.packed.clear();
         self.packed.resize(COUNT_BYTES, 0);
         self.packed_count = 0;
@@ -630,13 +654,13 @@ impl Sequence {
     }
 
     fn splice_packed(&mut self, range: Range<usize>, new: &[u8]) {
-        let (start, end, used) =
-            (COUNT_BYTES + range.start, COUNT_BYTES + range.end, self.packed.len());
-        let length = used + new.len() - range.len();
-        self.packed.resize(length.max(used), 0);
-        self.packed.copy_within(end..used, start + new.len());
-        self.packed[start..start + new.len()].copy_from_slice(new);
-        self.packed.truncate(length);
+        let elements = &self.packed[COUNT_BYTES..];
+        if !self.narrow.is_empty()
+            && narrow_scores::splice(elements, range.clone(), new, &mut self.narrow).is_none()
+        {
+            self.narrow.clear();
+        }
+        splice_bytes(&mut self.packed, COUNT_BYTES + range.start..COUNT_BYTES + range.end, new);
     }
 
     /// Replaces `old` bytes at `cursor` with `new`. The block must have enough free space.

@@ -8,12 +8,15 @@
 //! form:4 | bytes of each score:6 | bytes of each member, or 0 if each has a prefix:6 | score, member ...
 //! ```
 //!
-//! A score of eight bytes is a double, and a shorter one a little-endian signed integer.
+//! A score of eight bytes is a double, and a shorter one a little-endian signed integer. The widths stay
+//! while every new element fits them.
+
+use std::ops::Range;
 
 use ringlane_types::PackedForm;
 
 use super::fixed_width::{Even, STEP};
-use crate::layout::{COUNT_BYTES, SCORE_BYTES, WIDE_PACKED_BYTES_MAX, member, score};
+use crate::layout::{COUNT_BYTES, Layout, SCORE_BYTES, WIDE_PACKED_BYTES_MAX, member, score};
 
 /// Longest member whose prefix is a single byte.
 const PREFIXED_BYTES_MAX: usize = 253;
@@ -68,16 +71,19 @@ pub(crate) fn compact(plain: &[u8], packed: &mut Vec<u8>) -> bool {
     };
     packed.resize(plain.len() + WINDOW_BYTES, 0);
     packed[..COUNT_BYTES].copy_from_slice(&widths.header());
-    let out = &mut packed[COUNT_BYTES..];
-    let unused = match widths.second {
-        SCORE_BYTES => narrow(elements, widths, f64::to_bits, out),
-        _ => narrow(elements, widths, |score| rounded(score).cast_unsigned(), out),
-    };
+    let unused = write(elements, widths, &mut packed[COUNT_BYTES..]);
     packed.truncate(packed.len() - unused);
     true
 }
 
 /// Writes `elements` to `out`, which is longer by a window. Returns the number of unused bytes.
+fn write(elements: &[u8], widths: Even, out: &mut [u8]) -> usize {
+    match widths.second {
+        SCORE_BYTES => narrow(elements, widths, f64::to_bits, out),
+        _ => narrow(elements, widths, |score| rounded(score).cast_unsigned(), out),
+    }
+}
+
 #[inline(never)]
 fn narrow(
     mut elements: &[u8],
@@ -101,6 +107,55 @@ fn narrow(
         elements = &tail[length..];
     }
     out.len()
+}
+
+/// Repeats in the narrow form `packed` that a `range` of its plain `elements` becomes `new`, which is one
+/// element or none. `None`, without a change, if that does not fit the widths.
+pub(crate) fn splice(
+    elements: &[u8],
+    range: Range<usize>,
+    new: &[u8],
+    packed: &mut Vec<u8>,
+) -> Option<()> {
+    let widths = Even::of(packed)?;
+    let start = widths.second + usize::from(widths.first == 0);
+    let mut element = [0; 2 * WINDOW_BYTES + PREFIXED_BYTES_MAX];
+    let mut element_bytes = 0;
+    if !new.is_empty() {
+        let needed = widths_of(new)?;
+        let fits = needed.second <= widths.second && [0, needed.first].contains(&widths.first);
+        fits.then_some(())?;
+        element_bytes = element.len() - write(new, widths, &mut element);
+    }
+    let narrowed = |bytes: &[u8]| {
+        let count = match widths.first {
+            0 => count_short(bytes),
+            length => bytes.len() / (HEAD_BYTES + length),
+        };
+        bytes.len() - count * (HEAD_BYTES - start)
+    };
+    // An element that is appended needs no walk.
+    let from = match range.start == elements.len() {
+        true => packed.len(),
+        false => COUNT_BYTES + narrowed(&elements[..range.start]),
+    };
+    let to = from + narrowed(&elements[range]);
+    super::splice_bytes(packed, from..to, &element[..element_bytes]);
+    Some(())
+}
+
+/// The number of plain elements, none of which has a long prefix.
+fn count_short(elements: &[u8]) -> usize {
+    debug_assert!(
+        Layout::Ranked.elements(elements).all(|it| member(it).len() <= PREFIXED_BYTES_MAX)
+    );
+    let mut count = 0;
+    let mut prefix = SCORE_BYTES;
+    while let Some(length) = elements.get(prefix) {
+        prefix += HEAD_BYTES + usize::from(*length);
+        count += 1;
+    }
+    count
 }
 
 /// Writes the plain form of `packed`. `None` if it is malformed.
@@ -194,6 +249,34 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_splice_of_the_narrow_form_equals_that_of_the_plain_form(
+            mut members in prop::collection::vec((-70_000..70_000, 3..5usize), 1..8),
+            new in prop::option::of((-70_000..70_000, prop::sample::select(&[3, 4, 253, 254][..]))),
+            divisor in prop::sample::select(&[1.0, 1.0, 1000.0][..]),
+            first in 0..8usize,
+            removed in 0..3usize,
+        ) {
+            let plain_with = |members: &[(i32, usize)]| {
+                plain_of(&Vec::from_iter(members.iter().map(|it| (f64::from(it.0) / divisor, it.1))))
+            };
+            let elements_of = |members: &[(i32, usize)]| plain_with(members).split_off(COUNT_BYTES);
+            let first = first.min(members.len());
+            let end = members.len().min(first + removed);
+            let range = elements_of(&members[..first]).len()..elements_of(&members[..end]).len();
+            let mut packed = Vec::new();
+            if compact(&plain_with(&members), &mut packed) {
+                let added = elements_of(new.as_slice());
+                match splice(&elements_of(&members), range, &added, &mut packed) {
+                    Some(()) => _ = members.splice(first..end, new),
+                    None => prop_assert!(new.is_some(), "a removal always fits"),
+                }
+                let mut expanded = Vec::new();
+                prop_assert_eq!(expand(&packed, &mut expanded), Some(()));
+                prop_assert_eq!(expanded, plain_with(&members));
+            }
+        }
+
         #[test]
         fn what_was_compacted_expands_to_the_same_bytes(
             members in prop::collection::vec((any::<i64>(), 0..64, 0..300usize), 1..12),
