@@ -80,12 +80,13 @@ impl Engine {
         cores: &mut InlineCores,
     ) -> Option<()> {
         let mut add = |core: u32| add_core(cores, core).map(drop);
-        if call.cores.is_power_of_two() && self.router.config().core_count <= u64::BITS {
-            return add(call.cores.ilog2());
+        let core_count = self.router.config().core_count;
+        if call.cores != 0 && core_count <= u64::BITS {
+            return (0..core_count).filter(|core| call.cores >> core & 1 == 1).try_for_each(add);
         }
         let mut keys = self.planner().script_keys(call).peekable();
         match keys.peek() {
-            None => (0..self.router.config().core_count).try_for_each(add),
+            None => (0..core_count).try_for_each(add),
             Some(_) => keys.try_for_each(|key| add(self.core_of(key))),
         }
     }
