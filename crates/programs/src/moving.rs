@@ -47,6 +47,11 @@ pub trait MoveKeys {
         request: MoveRequest<'_>,
         read: impl FnOnce(EncodedResp<'_>) -> T,
     ) -> Option<T>;
+
+    /// Writes the first or last element of a list to `reply`, if that needs no request.
+    fn peek(&mut self, _key: &[u8], _is_first: bool, _reply: &mut Vec<u8>) -> Option<()> {
+        None
+    }
 }
 
 /// Whether [`move_now`] can run commands of this kind.
@@ -162,6 +167,11 @@ impl Due {
         let mut member = arguments;
         member.next();
         let member = Arguments(&arguments.0[..arguments.0.len() - member.0.len()]);
+        if let Self::ReadEnd { push, pop } = self
+            && keys.peek(source, pop == LPop, reply).is_some()
+        {
+            return Some(Self::Push { push, pop });
+        }
         let mut count_of = |request| keys.call(request, count)?;
         let count = match self {
             Self::ReadEnd { push, pop } => {

@@ -357,6 +357,33 @@ impl Shard {
         self.find_settled(request, now).ok()
     }
 
+    /// Writes the first or last element of the request's list as LINDEX would, but does not count as a
+    /// use of the key. `None` if there is no list, or the element is long.
+    pub fn peek_list(
+        &mut self,
+        request: &Request<'_>,
+        is_first: bool,
+        now: Instant,
+        reply: &mut Vec<u8>,
+    ) -> Option<()> {
+        let (_, head) = self.items.find_any(request.key, request.hash)?;
+        let is_plain = self.loading_filter.is_none() && self.items.is_alive(&head, now);
+        (is_plain && self.items.type_of(&head) == ValueType::List).then_some(())?;
+        let list = self.collections.take_collection(Some(head), ValueType::List, &mut self.items);
+        let chunks = chunks!(self, head.item, now);
+        let outcome = list.list_end(is_first, &chunks).map(|it| DataWriter(reply).bytes(it));
+        self.put_back(&head, list);
+        outcome
+    }
+
+    /// Returns a collection that has not changed to its item.
+    fn put_back(&mut self, head: &Head, collection: Box<Collection>) {
+        match head.chain(self.items.memory()) {
+            Some(chain) => self.items.chain_mut(chain).collection = Some(collection),
+            None => self.collections.give_up(collection, &mut self.items),
+        }
+    }
+
     /// Whether the request's key has a live collection.
     pub(super) fn has_collection(&mut self, request: &Request<'_>, now: Instant) -> bool {
         let found = self.find_collection(request, now);

@@ -214,10 +214,7 @@ impl Shard {
         let hash = self.collections.take_collection(Some(*head), ValueType::Hash, &mut self.items);
         let chunks = chunks!(self, head.item, time);
         let deadlines = hash.next_deadline(&chunks).map(|it| (hash.live_count(time, &chunks), it));
-        match head.chain(self.items.memory()) {
-            Some(chain) => self.items.chain_mut(chain).collection = Some(hash),
-            None => self.collections.give_up(hash, &mut self.items),
-        }
+        self.put_back(head, hash);
         deadlines
     }
 

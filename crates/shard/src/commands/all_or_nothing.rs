@@ -12,6 +12,7 @@ use crate::collection::checkpoint::Checkpoints;
 use crate::collection::is_out_of_memory;
 use crate::keyspace::keyspace;
 use crate::undo::UndoLog;
+use ringlane_collections::WIDE_BLOCK_BYTES_MAX;
 use ringlane_memory::item::Head;
 use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::data::EncodedResp;
@@ -22,8 +23,6 @@ use ringlane_types::{Budget, ValueType};
 /// The chunks that one argument can need, and their size apart from the argument itself.
 const CHUNKS_PER_ARGUMENT: usize = 2;
 const CHUNK_BYTES: usize = 4 << 10;
-/// The most that a write copies of a list: one block of several elements.
-const LIST_BLOCK_BYTES: usize = 8 << 10;
 
 /// The most memory that some writes can need.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,7 +54,8 @@ impl Shard {
         bound.chunks += 1;
         if let (true, Operation::Call(call)) = (may_move_item, &request.operation) {
             let held_bytes = if call.function.value_type() == ValueType::List {
-                LIST_BLOCK_BYTES
+                // A write copies one block of a list at most.
+                WIDE_BLOCK_BYTES_MAX
             } else {
                 let found = self.items.find_any(request.key, request.hash);
                 found.map_or(0, |(_, head)| head.value_bytes(self.items.memory()))

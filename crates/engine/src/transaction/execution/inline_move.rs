@@ -19,7 +19,7 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::program::{EventOverride, ProgramCall};
-use ringlane_types::request::{Operation, ReplyLimit, Request, Response};
+use ringlane_types::request::{Get, Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
 /// A key, with the hash under which its core stores it.
@@ -78,6 +78,14 @@ impl<'k, O: Outbox> MoveKeys for KeysAtHand<'k, O> {
         let work = engine.execute_inline(&asked, client, None, self.now, reply)?;
         self.quantum.spend(2 + work);
         result
+    }
+
+    #[inline]
+    fn peek(&mut self, key: &[u8], is_first: bool, reply: &mut Vec<u8>) -> Option<()> {
+        let placed = self.keys.iter().find(|placed| placed.bytes == key)?;
+        let request = Request { key, hash: placed.hash, operation: Operation::Get(Get::INSPECT) };
+        let engine = self.engine.or_neighbour(placed.core, self.outbox);
+        engine.storage.shard.peek_list(&request, is_first, self.now, reply)
     }
 }
 
