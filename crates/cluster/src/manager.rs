@@ -59,6 +59,7 @@ mod routers;
 #[cfg(test)]
 mod tests;
 mod upgrading;
+mod vouching;
 
 pub use admin::SteeringRefusal;
 use bootstrap::Bootstrap;
@@ -167,6 +168,7 @@ pub struct ClusterManager {
     tombstone_horizon: Instant,
     replicated: Reports,
     returning: Returning,
+    vouching: vouching::Vouching,
     freshness: Freshness,
     /// The hot keys' ring points on this node, and in the whole cluster.
     hot_here: HotPoints,
@@ -225,6 +227,7 @@ impl ClusterManager {
             tombstone_horizon: Instant::default(),
             replicated: Reports::default(),
             returning: Returning::default(),
+            vouching: vouching::Vouching::default(),
             freshness: Freshness::default(),
             hot_here: HotPoints::default(),
             hot_anywhere: HotPoints::default(),
@@ -561,6 +564,7 @@ impl ClusterManager {
                 self.flush_reported(&flushed, now, effects);
                 if epoch > 0 {
                     self.member_heard(from, effects);
+                    self.vouch_for(from, effects);
                 }
                 self.request_rosters(from, stamp, epoch, now, effects);
                 self.announce_rebalanced(effects);
@@ -568,6 +572,7 @@ impl ClusterManager {
                 self.bootstrap_cluster(now, effects);
             }
             NodeMessage::Brings(brought) => self.record_received(from, brought.0, brought.1),
+            NodeMessage::Complete { met } => self.on_vouched(from, met, now),
             NodeMessage::Horizon { lineage, before, gap } => {
                 self.gap_reported(lineage, gap, now, effects);
                 self.horizon_reported(lineage, before, now, effects)

@@ -12,7 +12,8 @@
 //! A cluster that permanently lost the majority of its members could never decide again. Then, and
 //! only then, the remaining members decide among themselves, without the members they consider gone
 //! ([`Instance::without`]). The cluster manager allows a minority to do so only if the cluster is
-//! neither strict (W + R > N) nor persistent, or if the operator forces it. When two histories
+//! neither strict (W + R > N) nor persistent, if restarted nodes with their data make it a majority,
+//! or if the operator forces it. When two histories
 //! meet, the history that [supersedes](Roster::supersedes) the other wins, and the other's nodes
 //! rejoin.
 //!

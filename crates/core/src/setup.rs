@@ -124,7 +124,11 @@ pub fn manager(node: &SharedNode, advertised: SocketAddr) -> ClusterManager {
         core_count: node.config.core_count(),
     };
     let identity = Identity::new(&config.node_id, node.boot, advertised, advertised);
-    ClusterManager::new(identity, settings, node.host.random())
+    let mut manager = ClusterManager::new(identity, settings, node.host.random());
+    if node.running_log().is_some_and(|log| log.status().has_started_complete) {
+        manager.set_complete();
+    }
+    manager
 }
 
 /// The facts that a cluster node states in its handshakes.

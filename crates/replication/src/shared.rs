@@ -112,6 +112,8 @@ pub struct LogStatus {
     pub has_served_group: bool,
     /// The position of its data, as of the last heartbeat; `None` during a copy.
     pub position: Option<Position>,
+    /// Whether the data that it has loaded had every entry that it had ever acknowledged.
+    pub has_started_complete: bool,
     /// Whether its keys are incomplete, because a copy is running or due.
     pub is_copying: bool,
     /// The number of points of the ring whose keys those are.
@@ -511,6 +513,8 @@ impl SharedReplication {
     /// Records where the loaded keys stand, and what else the journal has restored.
     pub fn restore(&self, checkpoint: Checkpoint, replay: JournalReplay) {
         self.set_log_time(checkpoint.time);
+        self.status().has_started_complete =
+            checkpoint.groups.iter().all(|group| group.progress.bound.is_some());
         *self.restored.lock().expect(POISON) = Restored { checkpoint, replay };
     }
 

@@ -85,18 +85,27 @@ impl ClusterManager {
         }
     }
 
-    /// Finds the members to remove: restarted, abandoned, or dead for `--forget-after`.
+    /// Finds the members to remove: restarted, abandoned, or dead for `--forget-after`. A dead one goes
+    /// at once if that is how a [restarted node](super::vouching) restores the majority.
     pub(super) fn update_gone(&mut self, now: Instant) {
         let Some(roster) = self.consensus.roster() else { return };
         let has_ended = |member: &RosterMember| {
             self.majority.abandoned.contains(&member.key)
                 || self.known.get(&member.key).is_some_and(|it| it.identity.boot > member.boot)
         };
+        let members = roster.members();
+        let is_short = 2 * members.iter().filter(|it| self.is_present(it)).count() <= members.len();
+        let patience = match is_short
+            && self.is_vouched_for(roster)
+            && self.may_take_over(roster, |key| self.waits_with_data(key))
+        {
+            true => Duration::ZERO,
+            false => self.settings.membership.forget_after,
+        };
         let has_expired = |member: &RosterMember| {
             let dead = self.known.get(&member.key).filter(|known| !known.alive);
-            dead.is_some_and(|it| now.since(it.since) >= self.settings.membership.forget_after)
+            dead.is_some_and(|it| now.since(it.since) >= patience)
         };
-        let members = roster.members();
         let mut gone = Vec::from_iter(members.iter().filter(|it| has_ended(it) || has_expired(it)));
         // With half or more of the members gone, a minority would decide alone.
         let is_takeover = |gone: usize| 2 * gone >= members.len() && self.needs_majority();
@@ -204,7 +213,7 @@ impl ClusterManager {
     }
 
     /// Whether a node without a roster has data of this cluster, and so a record of its members.
-    fn waits_with_data(&self, node: NodeKey) -> bool {
+    pub(super) fn waits_with_data(&self, node: NodeKey) -> bool {
         let id = self.roster().map(|roster| roster.lineage);
         self.waits(node)
             && self.returning.others.get(&node).is_some_and(|(_, data)| Some(data.lineage) == id)

@@ -167,6 +167,12 @@ pub enum NodeMessage<'b> {
     },
     /// The prospective roster entry and recovery metadata of a sender with data but no cluster.
     Brings(Box<(RosterMember, RecoveryMetadata)>),
+    /// The sender has no cluster, and has stored every entry of the replicated log that it has ever
+    /// acknowledged. Release 0.3.0 skips this as unknown, so it needs a frame of its own.
+    Complete {
+        /// The members that the sender has heard since its start, u64 for each.
+        met: &'b [u8],
+    },
     /// The tombstone horizon, which limits how old a returning node's data may be.
     Horizon {
         /// The cluster's [lineage](super::super::roster::Roster::lineage).
@@ -366,6 +372,10 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS + 165);
                 condition.write(out);
             }
+            NodeMessage::Complete { met } => {
+                out.put_u8(NODE_TAGS + 166);
+                out.put(met);
+            }
             NodeMessage::HotKeys { rates } => {
                 out.put_u8(NODE_TAGS + 10);
                 out.put(rates);
@@ -499,6 +509,7 @@ impl<'b> NodeMessage<'b> {
             }
             164 => NodeMessage::Usage(NodeUsage::read(&mut reader)?),
             165 => NodeMessage::Condition(NodeCondition::read(&mut reader)?),
+            166 => NodeMessage::Complete { met: reader.rest() },
             170 => {
                 let (ticket, is_shard, channel) =
                     (reader.u64()?, reader.u8()? == 1, reader.long()?);

@@ -104,6 +104,7 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
         }),
         NodeMessage::Condition(NodeCondition::default().with(Problem::FailingLog, true)),
         NodeMessage::Condition(copying(None)),
+        NodeMessage::Complete { met: &[7; 16] },
         NodeMessage::Condition(copying(Some(7))),
         NodeMessage::Clock { time: Version(1 << 20).instant(), system: Version(2 << 20).instant() },
         NodeMessage::Pull { epoch: 1, cursor: 2, bytes_max: 3 },
