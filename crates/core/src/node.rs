@@ -201,6 +201,8 @@ pub struct CoreLoad {
     pub connections: AtomicU32,
     /// The number of changes to the core's items, as of its last heartbeat.
     pub changes: AtomicU64,
+    /// The uptime of that heartbeat.
+    pub heartbeat_millis: AtomicU64,
 }
 
 impl SharedNode {

@@ -32,6 +32,9 @@ pub trait Host {
     /// The time since the node has started.
     fn uptime(&self) -> Duration;
 
+    /// The uptime of the last heartbeat of the core that has gone longest without one.
+    fn oldest_heartbeat(&self) -> Duration;
+
     /// Whether the node is to leave its cluster.
     fn is_leaving(&self) -> bool;
 

@@ -25,6 +25,7 @@ use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
 
 mod checkpoints;
+mod core_watch;
 mod full_members;
 mod group;
 mod groups;
@@ -36,6 +37,7 @@ mod store;
 mod transport;
 
 use checkpoints::Checkpoints;
+use core_watch::CoreWatch;
 use full_members::FullMembers;
 use group::{Goal, Group, GroupContext, Service, SpareMemory, divide_backlog, feed_overrun};
 use groups::Groups;
@@ -68,6 +70,7 @@ pub struct Replicator {
     work: Work,
     reports: Receiver<(u32, Report)>,
     checkpoints: Checkpoints,
+    core_watch: CoreWatch,
     /// What was last published of the shards.
     condition: Condition,
 }
@@ -141,6 +144,7 @@ impl Replicator {
             work,
             reports: shared.reports.take_receiver(),
             checkpoints: Checkpoints::default(),
+            core_watch: CoreWatch::default(),
             condition: Condition::default(),
         }
     }
@@ -196,7 +200,8 @@ impl Replicator {
         }
         single.iter_mut().for_each(SingleGroup::on_heartbeat);
         let lags_since = groups.iter_mut().filter_map(|it| it.on_heartbeat(now)).min();
-        let is_stalled = self.ledger.on_heartbeat() && single.is_none();
+        let is_stalled =
+            self.ledger.on_heartbeat() | self.core_watch.on_heartbeat(host, silent_max);
         let is_serving = groups.iter().any(Group::is_open);
         for group in groups.iter_mut() {
             group.succession.set_stalled(is_stalled);

@@ -37,11 +37,16 @@ const DEPARTURE_DELAY: Duration = Duration::from_secs(2);
 const HEARTBEATS_BEFORE_RETURN: u32 = 8;
 /// A restarted node leaves the roster before it joins again. Gossip reports its new process within this many heartbeats.
 const RETURN_HEARTBEATS: u32 = 3;
-/// A leader that passes its health checks may be silent this many times as long. It is probably busy with
-/// a long value. A failover would take that write back, and the client's next try would cause another.
-const BUSY_TIMES: u32 = 6;
+/// See [`busy_heartbeats_max`]. A stuck core then costs less than five seconds.
+const BUSY_HEARTBEATS_MIN: u32 = 14;
 /// The terms of new leaders are numbered from the time, so that they follow all earlier ones.
 const TERMS_PER_MILLISECOND: u64 = 1 << 10;
+
+/// The heartbeats for which a leader that passes its health checks may be silent. It is probably busy with
+/// a long value. A failover would take that write back, and the client's next try would cause another.
+pub(crate) fn busy_heartbeats_max(silent_max: u32) -> u32 {
+    BUSY_HEARTBEATS_MIN.max(2 * silent_max)
+}
 
 /// One node's knowledge of the other nodes, from which it chooses terms.
 #[derive(Clone, Debug)]
@@ -308,7 +313,8 @@ impl Succession {
         });
         let leader = self.term()?.leader;
         let count = self.current.silent_heartbeats?.saturating_add(1);
-        let missed = (count - self.current.busy_heartbeats).max(count / BUSY_TIMES);
+        let missed_while_busy = count.saturating_mul(silent_max) / busy_heartbeats_max(silent_max);
+        let missed = (count - self.current.busy_heartbeats).max(missed_while_busy);
         self.current.silent_heartbeats = Some(count);
         self.current.is_leader_silent = missed >= silent_max;
         if missed > silent_max / 2 {
@@ -317,7 +323,7 @@ impl Succession {
         (count > 1 && missed < silent_max).then_some(leader)
     }
 
-    /// Records whether this node's disk has stalled, so that it takes no message of the log.
+    /// Records whether this node's disk or one of its cores has stalled, so that it takes no message of the log.
     pub fn set_stalled(&mut self, is_stalled: bool) {
         self.is_stalled = is_stalled;
     }
@@ -525,7 +531,7 @@ impl Succession {
         }
     }
 
-    /// The member that replaces this leader without a handover, because its disk has stalled and the others have their quorums.
+    /// The member that replaces this leader without a handover, because it has stalled and the others have their quorums.
     fn substitute(&self, term: &Term, replica: &Replica) -> Option<NodeId> {
         // If all disks have stalled, each new leader keeps its term for a while.
         let is_due =

@@ -179,8 +179,8 @@ fn a_long_value_has_more_time_for_its_commit() {
 }
 
 #[test]
-fn a_busy_leader_is_replaced_only_if_its_core_stays_silent_for_six_times_as_long() {
-    for (seconds, stays) in [(5, true), (7, false)] {
+fn a_busy_leader_is_replaced_only_if_its_core_stays_silent_for_several_seconds() {
+    for (seconds, stays) in [(3, true), (5, false)] {
         let mut group = form(Group::shape(3, 1));
         let epoch = group.simulation.epoch();
         group.simulation.inject(Fault::Stall, 0, seconds * SECOND);

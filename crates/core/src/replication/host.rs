@@ -1,6 +1,7 @@
 //! Gives the replicator its node, its mesh, its links and its journal.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use crate::core_message::{CoreEvent, CoreMessage};
@@ -40,6 +41,11 @@ impl Host for SharedNode {
 
     fn uptime(&self) -> Duration {
         self.clock.uptime()
+    }
+
+    fn oldest_heartbeat(&self) -> Duration {
+        let heartbeats = self.cores.iter().map(|core| core.heartbeat_millis.load(Relaxed));
+        Duration::from_millis(heartbeats.min().unwrap_or(0))
     }
 
     fn is_leaving(&self) -> bool {

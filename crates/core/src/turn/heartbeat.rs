@@ -22,6 +22,8 @@ impl Core {
         self.log_outgrown();
         self.core.publish_stats_for_scripts();
         let cx = &mut self.core.context();
+        let uptime_millis = cx.node.clock.uptime().as_millis() as u64;
+        cx.node.cores[self.number].heartbeat_millis.store(uptime_millis, Ordering::Relaxed);
         if is_paused {
             self.slow_clients.reset();
         } else {
