@@ -256,7 +256,7 @@ impl Replicator {
             if stored.is_none_or(|it| it.members != metadata.members) {
                 host.record_members(metadata);
             }
-            self.ledger.change(|it| it.metadata = Some((**metadata).clone()));
+            self.ledger.set_metadata(metadata);
         }
     }
 

@@ -8,6 +8,7 @@ use crate::checkpoint::{Checkpoint, GroupCheckpoint, key_points};
 use crate::shared::{GroupKey, REPLICATOR_CORE, SharedReplication};
 
 use crate::protocol::Progress;
+use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_journal::{JournalLane, JournalRecord};
 
 use crate::host::{Host, Journal};
@@ -20,6 +21,11 @@ const WHOLE_EVERY: usize = 32;
 const STALL_HEARTBEATS: u32 = 4;
 /// A long write has four heartbeats more for each of these, as its commit has a second.
 const LONG_WRITE_BYTES: usize = 8 << 20;
+
+/// Watermarks come once a second. After a change, this many are written, so that other nodes can see that the change is
+/// newer than their data. Of the later ones, only one in so many is, so that an idle node leaves its disk alone.
+const WATERMARKS_AFTER_CHANGE: u64 = 10;
+const WATERMARK_EVERY: u64 = 600;
 
 /// What the stores of all groups share.
 pub(crate) struct Ledger {
@@ -34,6 +40,8 @@ pub(crate) struct Ledger {
     full_heartbeats: u32,
     /// The longest write since a heartbeat has last found space in the journal.
     longest_write_bytes: usize,
+    /// The watermarks that have differed from their predecessors only in their time.
+    quiet_watermarks: u64,
 }
 
 struct Disk {
@@ -103,6 +111,7 @@ impl Ledger {
             is_paused: false,
             full_heartbeats: 0,
             longest_write_bytes: 0,
+            quiet_watermarks: 0,
             disk: node.journal().map(disk),
         }
     }
@@ -118,6 +127,21 @@ impl Ledger {
     fn row_of(&self, key: GroupKey) -> usize {
         let found = self.checkpoint.groups.binary_search_by_key(&key, |it| it.arcs.first());
         found.expect("each group has a row")
+    }
+
+    /// Takes the `metadata` of a freshness watermark.
+    pub(crate) fn set_metadata(&mut self, metadata: &RecoveryMetadata) {
+        let current_until = metadata.current_until;
+        let before = self.checkpoint.metadata.replace(metadata.clone());
+        let is_quiet =
+            before.is_some_and(|it| RecoveryMetadata { current_until, ..it } == *metadata);
+        self.quiet_watermarks = if is_quiet { self.quiet_watermarks + 1 } else { 0 };
+        self.revision += 1;
+        if self.quiet_watermarks < WATERMARKS_AFTER_CHANGE
+            || self.quiet_watermarks.is_multiple_of(WATERMARK_EVERY)
+        {
+            self.persist(Vec::new());
+        }
     }
 
     /// Changes what is stored beside the data.
