@@ -55,6 +55,8 @@ use transport::streams::{Delivery, Streams, replicator_of};
 
 /// The heartbeats that a failover may take, beyond its detection, before it is reported as an outage.
 const FAILOVER_HEARTBEATS: u32 = 6;
+/// The heartbeats for which a group that takes no writes delays the expiry of all keys. A failover takes fewer.
+const LEFT_BEHIND_HEARTBEATS: u32 = 16;
 /// A copy for which a stopping node waits gets this many shares of `--rebalance-rate`, and any other gets one.
 const URGENT_COPY_SHARES: u64 = 16;
 
@@ -223,6 +225,9 @@ impl Replicator {
             let is_served =
                 is_any_served || group.is_open() || single.is_none() && group.is_read_only(self.me);
             group.unserved_for = if is_served { 0 } else { group.unserved_for.saturating_add(1) };
+        }
+        if single.is_none() {
+            groups.count_left_behind(self.me);
         }
         let worst = groups
             .iter()
@@ -442,8 +447,14 @@ impl Replicator {
 
     /// The time by which the shards expire the keys that they follow, which is that of the slowest group.
     /// With several, it never goes back from the `last`, since the same shards execute requests.
+    ///
+    /// A group that is [left behind](Groups::count_left_behind) is passed over, or no key could expire. If a missed
+    /// entry later extends the TTL of a collection that has expired meanwhile, the replica copies that group.
     fn log_time(&self, last: Instant, now: Instant) -> Instant {
-        let followed = self.work.groups.iter().filter(|group| group.is_followed_on(self.me));
+        let holds_time = |group: &&Group| {
+            group.is_followed_on(self.me) && group.left_behind_for < LEFT_BEHIND_HEARTBEATS
+        };
+        let followed = self.work.groups.iter().filter(holds_time);
         match self.grouping {
             Grouping::Single => self.work.groups.first().store().time(),
             Grouping::ByRing if last == Instant::default() => now,

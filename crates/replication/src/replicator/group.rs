@@ -114,6 +114,9 @@ pub(crate) struct Group {
     pub(crate) around: Surroundings,
     /// The heartbeats since any leader was known to serve the group.
     pub(crate) unserved_for: u32,
+    /// The time of its log at the last heartbeat, and the heartbeats for which only that of other groups has passed.
+    pub(crate) last_time: Instant,
+    pub(crate) left_behind_for: u32,
     /// What was last published of its keys.
     pub(crate) was_readable: bool,
     pub(crate) last_condition: Condition,
@@ -151,6 +154,8 @@ impl Group {
             succession: succession.for_arcs(store.keys().arcs.clone()),
             around: Surroundings::new(store),
             unserved_for: 0,
+            last_time: Instant::default(),
+            left_behind_for: 0,
             was_readable: false,
             settlement: Settlement::Pending,
             last_condition: Condition::default(),

@@ -114,6 +114,20 @@ impl Groups {
         self.awake.len() == self.all.len()
     }
 
+    /// Counts a heartbeat for each group whose time stands still while that of another has passed. A node that is
+    /// cut off thus keeps its time, and can catch up without a copy. So does one that copies a group.
+    pub(crate) fn count_left_behind(&mut self, me: NodeId) {
+        let has_passed = |group: &Group| group.store().time() != group.last_time;
+        let has_any_passed = self.iter().any(|group| group.is_followed_on(me) && has_passed(group));
+        for group in self.iter_mut() {
+            group.left_behind_for = match has_passed(group) || group.store().lacks_keys() {
+                true => 0,
+                false => group.left_behind_for.saturating_add(has_any_passed.into()),
+            };
+            group.last_time = group.store().time();
+        }
+    }
+
     /// Lets the groups without work sleep. An only group never does.
     pub(crate) fn end_turn(&mut self) {
         self.awake.retain(|at| self.all.len() == 1 || self.all[*at].has_work());
