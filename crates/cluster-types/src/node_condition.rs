@@ -14,6 +14,12 @@ pub enum Problem {
     FailingLog = 2,
     /// It has acknowledged writes that no quorum has yet.
     ProvisionalWrites = 3,
+    /// Its disk has taken nothing of the write-ahead log for some seconds.
+    StalledLog = 4,
+    /// A replica of a group that it leads has been behind for some seconds.
+    LaggingReplica = 5,
+    /// Another node is alive, but fails this node's health checks.
+    BrokenLink = 6,
 }
 
 /// How far a node has come in copying its keys. Both fields are estimates.

@@ -49,6 +49,11 @@ impl HealthChecks {
 }
 
 impl ClusterManager {
+    /// Whether a node that gossip reports alive fails its health checks.
+    pub fn has_excluded_nodes(&self) -> bool {
+        self.health_checks.0.values().any(|check| check.is_excluded)
+    }
+
     /// Starts to check a node that gossip has reported alive, unless it is too old to reply.
     pub(super) fn begin_health_checks(&mut self, node: NodeKey, now: Instant) {
         let version = self.known.get(&node).map(|it| self.link_version_with(it.identity.gossip));

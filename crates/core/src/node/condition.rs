@@ -1,6 +1,8 @@
 //! Works out a node's [condition](NodeCondition) from what its cores have published, so that the
 //! status needs no request to them.
 
+use std::time::Duration;
+
 use super::core_conditions::CoreCondition;
 use crate::node::SharedNode;
 use copy_meter::{CopyMeter, Reading};
@@ -12,6 +14,9 @@ use ringlane_ring::{Point, RING_LENGTH};
 
 mod copy_meter;
 
+/// A disk or a replica that is behind for this long is a problem.
+const STALL_MAX: Duration = Duration::from_secs(3);
+
 /// Watches the condition of a cluster node.
 #[derive(Default)]
 pub struct ConditionWatch {
@@ -20,6 +25,8 @@ pub struct ConditionWatch {
     is_copying_groups: bool,
     /// At the first estimate of that copy, the node held more than its share, so its growth says nothing.
     had_surplus: Option<bool>,
+    /// The position at which the journal's disk is behind, and the uptime since which it is there.
+    pending: Option<(u64, Duration)>,
 }
 
 impl ConditionWatch {
@@ -32,6 +39,13 @@ impl ConditionWatch {
         );
         let mut condition = status::condition(refuses_writes, node.snapshot_status().as_ref())
             .with(Problem::ProvisionalWrites, node.provisional_writes() > 0);
+        if let Some(log) = node.running_log() {
+            let lag = log.status().lags_since.map(|since| node.clock.now().since(since));
+            condition = condition
+                .with(Problem::StalledLog, self.has_disk_stalled(node))
+                .with(Problem::LaggingReplica, lag >= Some(STALL_MAX))
+                .with(Problem::BrokenLink, manager.has_excluded_nodes());
+        }
         condition.ports = RolePorts {
             sentinel: node.config.sentinel_port(),
             replica: node.config.replica_port(),
@@ -42,6 +56,15 @@ impl ConditionWatch {
             None => self.range_transfers(node, &cores),
         };
         condition
+    }
+
+    fn has_disk_stalled(&mut self, node: &SharedNode) -> bool {
+        let uptime = node.clock.uptime();
+        let position = node.journal.as_ref().and_then(|journal| journal.pending_position());
+        if position != self.pending.map(|(position, _)| position) {
+            self.pending = position.map(|position| (position, uptime));
+        }
+        self.pending.is_some_and(|(_, since)| uptime >= since + STALL_MAX)
     }
 
     fn range_transfers(

@@ -165,6 +165,12 @@ impl SharedJournal {
         self.queue.handed().saturating_sub(self.taken.load(Relaxed))
     }
 
+    /// How far the disk has come, unless it has all that it is to have by now.
+    pub fn pending_position(&self) -> Option<u64> {
+        let done = if self.config.fsync == Fsync::Always { &self.synced } else { &self.taken };
+        Some(done.load(Relaxed)).filter(|position| *position < self.queue.handed())
+    }
+
     /// Whether the writer should write `queued_bytes` now instead of waiting for more.
     pub fn is_urgent(&self, queued_bytes: u64) -> bool {
         queued_bytes >= GROUP_BYTES || self.config.fsync == Fsync::Always

@@ -8,6 +8,7 @@
 
 use serde_json::{Value, json};
 
+use super::cluster::status::stalled_replication;
 use super::cluster::{ClusterView, health};
 use ringlane_cluster_types::identity::Role;
 use ringlane_cluster_types::quorum::Replication;
@@ -121,8 +122,9 @@ pub fn stop_hazard(view: &ClusterView, replication: Replication) -> Option<(&'st
         return Some(("rebalancing", why));
     }
     let (members, replicas) = (view.ring_nodes.len(), usize::from(replication.replicas()));
-    (members < replicas)
-        .then(|| ("degraded", format!("keys have {members} of {replicas} replicas")))
+    let shortage =
+        (members < replicas).then(|| format!("keys have {members} of {replicas} replicas"));
+    shortage.or_else(|| stalled_replication(view)).map(|why| ("degraded", why))
 }
 
 /// The number of members that can serve requests, and the number that requests need.

@@ -19,7 +19,8 @@ use ringlane_shard::Eviction;
 
 /// From this use of its memory, a node that evicts nothing counts as full.
 const FULL_PERCENT: u64 = 95;
-const PROBLEMS: [(Problem, &str); 4] = [
+const PROBLEMS: [(Problem, &str); 5] = [
+    (Problem::StalledLog, "the disk of the write-ahead log does not answer"),
     (Problem::FailingLog, "the write-ahead log fails"),
     (Problem::RefusedWrites, "writes are refused for lack of memory"),
     (Problem::FailingSnapshots, "snapshots fail"),
@@ -143,8 +144,13 @@ impl Status {
         let members = std::num::NonZero::new(view.ring_nodes.len())?.get();
         let alive = view.ring_nodes.iter().filter(|node| node.health != Health::Dead).count();
         let is_whole = alive == members && members >= usize::from(replication.replicas());
-        let (copy, problems) = (slowest_copy(view), problems(view));
+        let copy = slowest_copy(view);
         let rebalancing = copy.clone().or_else(|| view.rebalancing());
+        let mut problems = problems(view);
+        // A dead or copying member explains a lag, and so does a disk.
+        if is_whole && rebalancing.is_none() && problems.is_empty() {
+            problems.extend(stalled_replication(view));
+        }
         let (state, reason) = match &view.awaits {
             Some(why) => (State::Unavailable, Some(printable(why))),
             None if !is_whole => (State::Degraded, margin(view, replication, copy.is_some())),
@@ -205,6 +211,19 @@ fn slowest_copy(view: &ClusterView) -> Option<String> {
         Some(seconds) => format!(", about {} h left", seconds / 3600),
     };
     Some(format!("node {id} is copying its ranges, {percent}% done{left}"))
+}
+
+/// Says why the log does not reach all replicas of a cluster whose members are alive and settled.
+pub(crate) fn stalled_replication(view: &ClusterView) -> Option<String> {
+    let node_with = |problem| living(view).find(|it| it.condition.has(problem)).map(|it| &it.id);
+    if let Some(id) = node_with(Problem::StalledLog) {
+        Some(format!("the disk of node {id} does not answer"))
+    } else if let Some(id) = node_with(Problem::BrokenLink) {
+        Some(format!("node {id} cannot connect to another member"))
+    } else {
+        node_with(Problem::LaggingReplica)
+            .map(|id| format!("a replica does not keep up with the leader {id}"))
+    }
 }
 
 /// Describes each problem that any live member has.
