@@ -4,7 +4,7 @@
 //! or of all fails just after a decision of the roster, so that their disks disagree about the groups.
 
 mod cases;
-mod cluster;
+pub mod cluster;
 mod leaderless;
 mod messages;
 mod migration;

@@ -17,6 +17,7 @@ mod forwarding;
 mod groups;
 mod known_failures;
 mod limits;
+mod liveness;
 mod places;
 #[cfg(feature = "server")]
 mod recovery;

@@ -6,7 +6,7 @@
 use crate::connection::table::FIRST_IDS;
 use core_conditions::CoreConditions;
 use manager_reports::{ManagerReport, ManagerReports};
-use ringlane_replication::shared::{LogLimits, SharedReplication};
+use ringlane_replication::shared::{JOURNAL_BYTES_MAX, LogLimits, SharedReplication};
 use ringlane_types::users::Users;
 use std::fmt;
 use std::hash::Hash;
@@ -217,7 +217,9 @@ impl SharedNode {
         let page_pool = page_pool(&config, &host, layout.is_pooled);
         let detail = config.prefix_delimiter.is_some();
         let clock = Clock::start(host.clone());
-        let journal = config.journal.as_ref().map(|it| SharedJournal::new(it, config.core_count()));
+        let queue_bytes_max = replicated_log.map_or(JOURNAL_BYTES_MAX, |it| it.journal_bytes_max);
+        let journal = (config.journal.as_ref())
+            .map(|journal| SharedJournal::new(journal, config.core_count(), queue_bytes_max));
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
             shard_capacity_bytes: config.shard_capacity_bytes(layout),

@@ -43,6 +43,9 @@ const FULL_ENTRY_PARTS: usize = 64;
 /// Capacity that stays after a long entry.
 pub const KEPT_BYTES: usize = 1 << 20;
 
+/// Bytes that may wait for the writer of any node's journal.
+pub const JOURNAL_BYTES_MAX: u64 = 32 << 20;
+
 /// Names a group within a node, by its first point.
 pub type GroupKey = Point;
 
@@ -54,6 +57,8 @@ pub struct LogLimits {
     /// Bytes that may wait between the cores and the replicator. Beyond that, a leader pauses its
     /// clients, and a follower stops reading the log.
     pub queued_bytes_max: u64,
+    /// Bytes that may wait for the disk, with the same effect.
+    pub journal_bytes_max: u64,
     /// The bytes at which an entry is full. A transaction that goes on writing is rolled back. The entry
     /// still takes the writes in progress, and the records of that rollback.
     pub entry_bytes_max: usize,
@@ -76,6 +81,7 @@ impl LogLimits {
                 uncommitted_bytes_max: 32 << 20,
             },
             queued_bytes_max: 8 << 20,
+            journal_bytes_max: JOURNAL_BYTES_MAX,
             entry_bytes_max: (2 * config.memory_bytes).clamp(64 << 20, 3 << 30) as usize,
             message_bytes_max: (32 * config.memory_bytes).max(1 << 30) as usize,
             slice_bytes: 128 << 10,
@@ -204,7 +210,7 @@ pub enum Order {
     Require(GroupQuorums),
     /// Refuse the writes that add data, or no longer: see [`SharedReplication::are_followers_full`].
     ReviewMemory,
-    /// With several groups, the bytes by which a core's uncommitted writes may grow without the permit.
+    /// With several groups, the bytes by which a core's writes may grow without the permit, until all replicas have them.
     GrowthShare(Option<u64>),
     /// The followers have stored the writes about which the core has asked.
     GrowthStored,

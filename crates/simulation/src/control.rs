@@ -12,6 +12,7 @@ use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{ClientEndpoint, PeerFacts};
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_cluster_types::status::Health;
+use ringlane_core::node::condition::ConditionWatch;
 use ringlane_core::{SharedNode, setup};
 use ringlane_types::time::Instant;
 
@@ -22,6 +23,9 @@ pub(crate) struct Control {
     pub(crate) facts: HashMap<NodeKey, (PeerFacts, ClientEndpoint)>,
     /// For a node that leaves, the time until which it waits for other nodes to copy its items.
     pub(crate) leaves_at: Option<Duration>,
+    pub(crate) watch: ConditionWatch,
+    /// When the node's condition is reviewed next.
+    pub(crate) review_at: Duration,
     /// The next deadline, until the state is changed. Every step of the simulation asks for it.
     pub(crate) deadline: OnceCell<Option<Instant>>,
 }
@@ -43,6 +47,8 @@ impl Control {
             party,
             facts: HashMap::new(),
             leaves_at: None,
+            watch: ConditionWatch::default(),
+            review_at: Duration::ZERO,
             deadline: OnceCell::new(),
         }
     }

@@ -29,6 +29,9 @@ pub(crate) struct LogWriter {
     intake: JournalIntake,
     /// When the sync in progress ends.
     sync_at: Option<Duration>,
+    /// The further time that each sync takes, and when the disk is fast again.
+    delay: Duration,
+    delayed_until: Duration,
     /// Whether new transactions wait, so that the log reaches a point between two of them.
     is_holding: bool,
 }
@@ -58,7 +61,22 @@ impl LogWriter {
             None => begin_journals(node, &shared, &replay, engines),
         };
         node.snapshots.iter().for_each(|it| it.state().status.loading_percent = None);
-        (Self { shared, writer, intake, sync_at: None, is_holding: false }, metadata)
+        let log = Self {
+            shared,
+            writer,
+            intake,
+            sync_at: None,
+            delay: Duration::ZERO,
+            delayed_until: Duration::ZERO,
+            is_holding: false,
+        };
+        (log, metadata)
+    }
+
+    /// Makes each sync take longer by `delay`, but not beyond `until`.
+    pub(crate) fn delay_syncs(&mut self, delay: Duration, until: Duration) {
+        self.delay = delay;
+        self.delayed_until = until;
     }
 
     /// When [`Self::run`] has work.
@@ -91,7 +109,8 @@ impl LogWriter {
             wake(&self.shared.awaits_admission);
         }
         self.writer.write().expect(SOUND);
-        self.sync_at = (!is_stuck).then_some(now + SYNC_TIME);
+        let delay = self.delay.min(self.delayed_until.saturating_sub(now));
+        self.sync_at = (!is_stuck).then_some(now + delay + SYNC_TIME);
     }
 }
 

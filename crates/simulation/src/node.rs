@@ -12,6 +12,7 @@ use ringlane_core::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use ringlane_core::mesh::{self, MessageLane};
 use ringlane_core::{Core, IdlePlan, NodeParts, SharedNode, ThreadCores, setup};
 use ringlane_io::{Inboxes, IoEvent, Token};
+use ringlane_metrics::stats::health::{self, NodeStatus};
 use ringlane_replication::shared::LogStatus;
 use ringlane_scripts::{ScriptSettings, Scripts};
 use ringlane_testing::back_end::{Completion, MemoryBackEnd};
@@ -134,6 +135,16 @@ impl SimNode {
         self.state.members()?.summary(self.state.config.cluster.as_ref()?.replication)
     }
 
+    /// Whether its `/safe-to-stop` passes.
+    pub fn is_safe_to_stop(&self) -> bool {
+        let (Some(view), Some(cluster)) = (self.state.members(), &self.state.config.cluster) else {
+            return false;
+        };
+        let known = Some((&*view, cluster.replication));
+        let (status, _) = health::report(self.is_leaving(), known, self.state.clock.now());
+        status == NodeStatus::Ok && health::stop_hazard(&view, cluster.replication).is_none()
+    }
+
     /// Its part in the replicated log, if it runs that.
     pub fn log_status(&self) -> Option<LogStatus> {
         self.state.running_log().map(|it| it.status().clone())
@@ -189,6 +200,11 @@ impl SimNode {
     /// Keeps a thread from running before `until`.
     pub(crate) fn stall(&mut self, thread: usize, until: Duration) {
         self.threads[thread].stalled_until = until;
+    }
+
+    /// See [`LogWriter::delay_syncs`].
+    pub(crate) fn delay_syncs(&mut self, delay: Duration, until: Duration) {
+        self.log.iter_mut().for_each(|log| log.delay_syncs(delay, until));
     }
 
     /// When any part of the node has work.

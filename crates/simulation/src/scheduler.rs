@@ -158,7 +158,8 @@ impl Simulation {
     }
 
     fn post(&mut self, from: usize, to: usize, delivery: Delivery) {
-        let is_lost = matches!(delivery, Delivery::Datagram(_)) && !self.reaches(from, to);
+        let is_lost =
+            matches!(delivery, Delivery::Datagram(_)) && !self.carries_datagrams(from, to);
         if self.nodes[to].is_some() && !is_lost {
             self.delivery_count += 1;
             let key = (self.net.now() + 5 * TICK, self.delivery_count);
@@ -255,7 +256,11 @@ impl Simulation {
         let now = self.net.now();
         while let Some(entry) = self.deliveries.first_entry().filter(|entry| entry.key().0 <= now) {
             let ((_, number), parcel) = entry.remove_entry();
-            if self.node(parcel.to).paused_until > now || !self.reaches(parcel.from, parcel.to) {
+            let is_carried = match parcel.delivery {
+                Delivery::Datagram(_) => self.carries_datagrams(parcel.from, parcel.to),
+                _ => self.reaches(parcel.from, parcel.to),
+            };
+            if self.node(parcel.to).paused_until > now || !is_carried {
                 // One retry time for all keeps them in order.
                 let retry_at = Duration::from_millis((now.as_millis() as u64 / 50 + 1) * 50);
                 self.deliveries.insert((retry_at, number), parcel);

@@ -19,11 +19,6 @@ use ringlane_journal::full_disk::FullDisk;
 use ringlane_journal::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 use ringlane_metrics::stats::persistence::JournalStatus;
 
-/// Queued bytes beyond which cores accept no requests.
-const QUEUE_BYTES_MAX: u64 = 32 << 20;
-/// Queued bytes beyond which cores also suspend accepted requests: a short request can cause a long
-/// string to be logged.
-const OVERRUN_BYTES: u64 = 2 * QUEUE_BYTES_MAX;
 /// Queued bytes at which the writer is woken early.
 const GROUP_BYTES: u64 = 512 << 10;
 /// Total size of all lanes' rings while the writer keeps up, and the minimum size of one ring.
@@ -39,6 +34,8 @@ pub struct SharedJournal {
     pub config: JournalConfig,
     /// The records that wait for the writer.
     pub queue: JournalQueue,
+    /// Queued bytes beyond which cores accept no requests.
+    queue_bytes_max: u64,
     /// The queue's receiving end, until the writer starts and takes it.
     pub intake: Mutex<Option<JournalIntake>>,
     /// The writer's counters. Cores read them only for statistics.
@@ -68,11 +65,12 @@ pub struct SharedJournal {
 
 impl SharedJournal {
     /// Creates the state of a journal with an empty queue.
-    pub fn new(config: &JournalConfig, cores: usize) -> Self {
+    pub fn new(config: &JournalConfig, cores: usize, queue_bytes_max: u64) -> Self {
         let (queue, intake) = JournalQueue::new((RINGS_BYTES / cores).max(RING_BYTES_MIN));
         Self {
             config: config.clone(),
             queue,
+            queue_bytes_max,
             intake: Mutex::new(Some(intake)),
             counted: Mutex::default(),
             writer: OnceLock::new(),
@@ -107,9 +105,10 @@ impl SharedJournal {
         self.is_full.load(Relaxed) && !self.is_failing()
     }
 
-    /// Whether work in progress has to wait too, even while the disk fails.
+    /// Whether work in progress has to wait too, even while the disk fails. A short request can cause a
+    /// long string to be logged.
     pub fn is_overrun(&self) -> bool {
-        self.is_full.load(Relaxed) && self.queued_bytes() > OVERRUN_BYTES
+        self.is_full.load(Relaxed) && self.queued_bytes() > 2 * self.queue_bytes_max
     }
 
     /// Whether transactions have to wait before they take locks.
@@ -137,7 +136,7 @@ impl SharedJournal {
     /// Appends a turn of the core that has `lane`.
     pub fn append(&self, lane: &mut JournalLane, turn: &JournalTurn<'_>) {
         let queued = self.queue.append(lane, turn).saturating_sub(self.taken.load(Relaxed));
-        if queued > QUEUE_BYTES_MAX && !self.is_full.swap(true, Relaxed) {
+        if queued > self.queue_bytes_max && !self.is_full.swap(true, Relaxed) {
             self.delays.fetch_add(1, Relaxed);
         }
         if self.is_urgent(queued) {
@@ -157,7 +156,7 @@ impl SharedJournal {
     /// Records that the writer has consumed up to `position`. True if the queue is no longer full.
     pub fn record_taken(&self, position: u64) -> bool {
         self.taken.store(position, Relaxed);
-        self.queued_bytes() <= QUEUE_BYTES_MAX && self.is_full.swap(false, Relaxed)
+        self.queued_bytes() <= self.queue_bytes_max && self.is_full.swap(false, Relaxed)
     }
 
     /// Bytes that wait for the writer.

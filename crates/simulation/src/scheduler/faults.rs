@@ -23,6 +23,12 @@ pub enum Fault {
     Partition,
     /// Nothing travels between the node and this one.
     Cut(usize),
+    /// Nothing travels from the node to this one. Connections stall, and datagrams arrive one way.
+    OneWay(usize),
+    /// The disk completes no sync.
+    HungDisk,
+    /// Each sync takes this many milliseconds.
+    SlowDisk(u64),
     /// The power fails, and the node restarts with what its disk has kept, if it has one.
     Crash,
     /// A member gets `SIGTERM`, and starts again once it has exited.
@@ -65,7 +71,11 @@ impl Simulation {
             }
             Fault::Pause => self.node(at).paused_until = until,
             Fault::Reset => self.links_of(at).into_iter().for_each(|link| self.net.reset(link)),
-            Fault::Partition | Fault::Cut(_) => self.apply_cuts(),
+            Fault::Partition | Fault::Cut(_) | Fault::OneWay(_) => self.apply_cuts(),
+            Fault::HungDisk => self.node(at).delay_syncs(length, until),
+            Fault::SlowDisk(millis) => {
+                self.node(at).delay_syncs(Duration::from_millis(millis), until)
+            }
             Fault::Crash => self.crash(at),
             Fault::Restart => {}
             Fault::ClockStep(seconds) => self.shift_clock(at, seconds),
@@ -108,8 +118,9 @@ impl Simulation {
             match ended.fault {
                 Fault::Crash | Fault::Restart => self.start(ended.node),
                 Fault::ClockStep(_) => self.shift_clock(ended.node, 0),
-                Fault::Partition | Fault::Cut(_) => self.apply_cuts(),
+                Fault::Partition | Fault::Cut(_) | Fault::OneWay(_) => self.apply_cuts(),
                 Fault::Stall | Fault::Pause | Fault::Reset => {}
+                Fault::HungDisk | Fault::SlowDisk(_) => {}
             }
         }
     }
@@ -119,10 +130,16 @@ impl Simulation {
         self.nodes[at].iter().for_each(|node| node.millis_ahead.store(millis, Relaxed));
     }
 
+    /// Whether a connection between two nodes carries data, which needs both directions.
     pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
+        self.carries_datagrams(from, to) && self.carries_datagrams(to, from)
+    }
+
+    pub(super) fn carries_datagrams(&self, from: usize, to: usize) -> bool {
         !self.faults.iter().any(|it| match it.fault {
             Fault::Partition => it.node == from || it.node == to,
             Fault::Cut(other) => [(from, to), (to, from)].contains(&(it.node, other)),
+            Fault::OneWay(other) => it.node == from && other == to,
             _ => false,
         })
     }

@@ -20,6 +20,9 @@ use crate::control::Control;
 use crate::node::SimNode;
 use crate::shape::address;
 
+/// A little less than the manager's round, which gives the occasion.
+const REVIEW_EVERY: Duration = Duration::from_millis(900);
+
 /// Something on its way to a control executor.
 pub(super) enum Delivery {
     Datagram(Vec<u8>),
@@ -137,6 +140,7 @@ impl Simulation {
         }
         if self.node(at).control().manager.next_deadline().is_some_and(|due| due <= now) {
             self.manage(at, ManagerEvent::Tick);
+            self.review_condition(at);
             let SimNode { state, control, .. } = self.node(at);
             let Control { manager, party, facts, .. } = control.as_mut().expect("a cluster node");
             members::publish(state, manager, party, facts, Default::default());
@@ -152,6 +156,18 @@ impl Simulation {
         {
             self.manage(at, ManagerEvent::Shutdown);
             self.crash(at);
+        }
+    }
+
+    /// Passes the node's condition to its manager, about once a second.
+    fn review_condition(&mut self, at: usize) {
+        let now = self.net.now();
+        let SimNode { state, control, .. } = self.node(at);
+        let Control { manager, watch, review_at, .. } = control.as_mut().expect("a cluster node");
+        if *review_at <= now {
+            *review_at = now + REVIEW_EVERY;
+            let condition = watch.review(state, manager);
+            self.manage(at, ManagerEvent::Condition(condition));
         }
     }
 

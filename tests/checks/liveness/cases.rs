@@ -1,0 +1,116 @@
+//! Scripted cases of faults that last.
+
+use ringlane_protocol::resp::RedisReply::Number;
+use ringlane_simulation::{Fault, Simulation};
+
+use super::clients::Clients;
+use super::{FOR_GOOD, GAP_MAX, SECOND, shape};
+use crate::commands::{error_of, words};
+use crate::explore::tracer;
+use crate::replicas::group::Group;
+
+/// A store of three nodes that node 0 leads.
+fn store(cores: usize) -> Group {
+    let mut group = Group::form(1, shape(3, cores, false));
+    group.promote(0);
+    group
+}
+
+#[track_caller]
+fn assert_serves(nodes: &[usize], seconds: u32, simulation: &mut Simulation) {
+    let mut clients = Clients::at(nodes, simulation);
+    assert_eq!(clients.run(seconds * SECOND, simulation).longer_than(GAP_MAX), None);
+}
+
+#[test]
+fn a_follower_replaces_a_leader_whose_disk_hangs() {
+    let Group { simulation } = &mut store(1);
+    simulation.inject(Fault::HungDisk, 0, FOR_GOOD);
+    assert_serves(&[1, 2], 12, simulation);
+    assert!(!simulation.leaders().contains(&0));
+}
+
+#[test]
+fn no_node_may_stop_while_the_disk_of_a_follower_hangs() {
+    let Group { simulation } = &mut store(1);
+    simulation.inject(Fault::HungDisk, 1, 8 * SECOND);
+    assert_serves(&[0], 7, simulation);
+    for node in 0..3 {
+        assert!(!simulation.node(node).is_safe_to_stop());
+        let expected =
+            "degraded: 3 of 3 alive; the disk of the write-ahead log does not answer on node n1";
+        assert_eq!(simulation.node(node).summary().unwrap(), expected);
+    }
+    assert_serves(&[0], 6, simulation);
+    assert!((0..3).all(|node| simulation.node(node).is_safe_to_stop()));
+}
+
+#[test]
+fn a_node_that_restarts_beside_a_dead_one_brings_the_writes_that_the_survivor_has_missed() {
+    let mut group = store(1);
+    group.simulation.inject(Fault::Partition, 0, 6 * SECOND);
+    group.simulation.pass(5 * SECOND);
+    assert_eq!(group.call_at(1, &[words("INCR count")]), Ok(vec![Number(1)]));
+    group.simulation.crash(2);
+    group.simulation.inject(Fault::Crash, 1, SECOND);
+    group.simulation.pass(SECOND + GAP_MAX);
+    assert_eq!(group.call_at(0, &[words("INCR count")]), Ok(vec![Number(2)]));
+    group.simulation.start(2);
+    group.await_health();
+    group.compare_replicas().unwrap();
+}
+
+#[test]
+fn a_node_that_may_have_lost_writes_does_not_stand_for_a_dead_one() {
+    let mut shape = shape(3, 1, false);
+    shape.config.journal.as_mut().unwrap().fsync = ringlane_config::Fsync::EverySecond;
+    let mut group = Group::form(1, shape);
+    group.promote(0);
+    group.simulation.crash(2);
+    group.simulation.inject(Fault::Crash, 1, SECOND);
+    group.simulation.pass(15 * SECOND);
+    assert!(error_of(&group.call_at(0, &[words("INCR count")]).unwrap()[0]).is_some());
+}
+
+#[test]
+fn a_restarted_node_lets_only_one_side_of_a_broken_link_decide() {
+    let mut group = store(1);
+    group.call("INCR count");
+    group.simulation.crash(1);
+    group.simulation.inject(Fault::Cut(2), 0, 15 * SECOND);
+    group.simulation.pass(8 * SECOND);
+    group.simulation.start(1);
+    group.await_health();
+    assert_eq!(group.call("INCR count"), Number(2));
+    assert!((0..3).all(|node| group.status(node).full_copies <= 1));
+}
+
+#[test]
+fn keys_expire_while_another_group_has_no_quorum() {
+    let mut group = Group::form(1, shape(5, 1, true));
+    group.simulation.pass(5 * SECOND);
+    group.await_health();
+    (3..5).for_each(|node| group.simulation.crash(node));
+    group.simulation.pass(5 * SECOND);
+    let replies = (0..20).map(|tag| group.call_at(0, &[words(&format!("SET {tag} x PX 200"))]));
+    let stored =
+        replies.filter(|replies| error_of(&replies.as_ref().unwrap()[0]).is_none()).count();
+    assert!((1..20).contains(&stored), "{stored} writes have a quorum");
+    group.simulation.pass(3 * SECOND);
+    for node in 0..3 {
+        assert_eq!(group.simulation.node(node).core_mut(0).engine().shard().gauges().items, 0);
+    }
+}
+
+#[test]
+fn an_idle_node_hardly_writes_to_its_disk() {
+    for has_groups in [false, true] {
+        let mut simulation = Simulation::form(1, shape(3, 1, has_groups), tracer()).unwrap();
+        let written_after = |seconds: u32, simulation: &mut Simulation| {
+            simulation.pass(seconds * SECOND);
+            simulation.node(0).state.journal.as_ref().unwrap().status().written_bytes
+        };
+        let settled = written_after(20, &mut simulation);
+        assert_eq!(written_after(30, &mut simulation), settled);
+    }
+}

@@ -1,0 +1,97 @@
+//! A sharded store serves while several nodes join at once, also on hosts that are short of CPU time.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use ringlane_harness::cpu;
+use ringlane_replication::shared::LogLimits;
+use ringlane_simulation::Fault;
+
+use super::clients::Clients;
+use super::{GAP_MAX, SECOND, shape};
+use crate::commands::words;
+use crate::explore::{Case, Check, Random, Report, explore};
+use crate::replicas::group::Group;
+
+/// The data takes twelve seconds to copy.
+const KEYS: usize = 400;
+const VALUE_BYTES: usize = 30_000;
+const COPIED_BYTES_PER_SECOND: u64 = 1 << 20;
+
+struct Joins;
+
+#[derive(Debug)]
+struct Setup {
+    seed: u64,
+    /// How long the first three nodes have run. A new cluster has only one group.
+    age: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Join,
+    /// A node gets no CPU for this long, and the next step waits for that.
+    Pause(usize, Duration),
+}
+
+impl Check for Joins {
+    type Setup = Setup;
+    type Step = Step;
+
+    fn name(&self) -> String {
+        "liveness: joins".into()
+    }
+
+    fn case_count(&self) -> u64 {
+        2
+    }
+
+    fn generate(&self, _: u64, random: &mut Random) -> Case<Setup, Step> {
+        let setup = Setup { seed: random.random(), age: SECOND * random.random_range(0..15) };
+        let mut steps = Vec::new();
+        for number in 0..12 {
+            steps.extend((number < 4).then_some(Step::Join));
+            let length = SECOND.mul_f64(random.random_range(0.1..2.0));
+            steps.push(Step::Pause(random.random_range(0..7), length));
+        }
+        Case { setup, steps }
+    }
+
+    fn run(&self, setup: &Setup, steps: &[Step], report: &mut Report) {
+        let mut shape = shape(3, 1, true).with_memory(64 << 20);
+        let regroup_after = LogLimits::of(&shape.config).regroup_after;
+        shape.replicated_log.as_mut().unwrap().regroup_after = regroup_after;
+        shape.config.cluster.as_mut().unwrap().rebalance_bytes_per_second = COPIED_BYTES_PER_SECOND;
+        let mut group = Group::form(setup.seed, shape);
+        for key in 0..KEYS {
+            group.call_at(0, &[words(&format!("SETRANGE {key} {VALUE_BYTES} x"))]).unwrap();
+        }
+        let simulation = &mut group.simulation;
+        simulation.pass(setup.age);
+        let mut clients = Clients::at(&[0, 1, 2], simulation);
+        let mut gaps = Vec::new();
+        for step in steps {
+            match *step {
+                Step::Join => _ = simulation.grow(),
+                Step::Pause(node, length) => {
+                    simulation.inject(Fault::Pause, node % simulation.nodes.len(), length);
+                    gaps.push(clients.run(length + SECOND / 2, simulation));
+                }
+            }
+        }
+        gaps.push(clients.run(GAP_MAX, simulation));
+        if let Some(gap) = gaps.into_iter().filter_map(|gap| gap.longer_than(GAP_MAX)).next_back() {
+            let status = simulation.node(0).summary().unwrap_or_default();
+            report.fail("requests fail for more than five seconds", format!("{gap}; {status}"));
+        }
+        if let Some(loss) = clients.loss() {
+            report.fail("an acknowledged write is lost", loss);
+        }
+    }
+}
+
+#[test]
+fn a_sharded_store_serves_while_four_nodes_join() {
+    cpu::take_slot();
+    explore(&Joins);
+}
