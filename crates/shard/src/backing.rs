@@ -32,7 +32,7 @@ use ringlane_types::request::{
 };
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{ValueType, codec};
-use tracking::{is_lease, shifted};
+use tracking::shifted;
 
 mod audit;
 mod conditions;
@@ -220,7 +220,7 @@ impl Shard {
                 Err(Refusal { outdated: Some(head.version), ..missing })
             }
             Some(head)
-                if is_lease(&head, &self.items)
+                if head.is_lease(self.items.memory())
                     || effect == Effect::Row && self.is_unfounded(request.hash, &head) =>
             {
                 Err(Refusal { version: head.version, ..missing })
@@ -329,7 +329,7 @@ impl Shard {
         // A lease that is still there has been queued, here or on another replica.
         let left = self.items.find_any(request.key, request.hash).map(|(_, head)| head);
         let is_new = left.map(|it| it.version) != found.map(|it| it.version);
-        if is_new || !left.is_some_and(|head| is_lease(&head, &self.items)) {
+        if is_new || !left.is_some_and(|head| head.is_lease(self.items.memory())) {
             keyspace!(self).track_backed(request.key, request.hash, true, now);
         }
         if let Some(head) = left.filter(|_| is_new || has_written) {
@@ -476,7 +476,7 @@ impl Shard {
             return BackingError::NotBacked.response();
         }
         self.counters.followed_invalidations += 1;
-        let lease = found.filter(|head| is_lease(head, &self.items));
+        let lease = found.filter(|head| head.is_lease(self.items.memory()));
         if self.queue().get(request.hash).is_none() {
             self.evict_copy(request, now);
         }
@@ -498,7 +498,7 @@ impl Shard {
                 && !self.is_outdated(request.key, head)
         };
         let version = match found.filter(counts) {
-            Some(head) if is_lease(&head, &self.items) => head.version,
+            Some(head) if head.is_lease(self.items.memory()) => head.version,
             Some(_) => return Response::Exists,
             // The row lacks the write of an orphan.
             None if self.queue().get(request.hash).is_some() => 0,
@@ -525,7 +525,8 @@ impl Shard {
     ) -> Response<'static> {
         match self.find_backed(request, now) {
             Some((_, head)) if self.is_outdated(request.key, &head) => return Response::NotFound,
-            Some((_, head)) if head.version == row.version && is_lease(&head, &self.items) => {}
+            Some((_, head))
+                if head.version == row.version && head.is_lease(self.items.memory()) => {}
             Some(_) => return Response::Exists,
             None => return Response::NotFound,
         }

@@ -10,11 +10,6 @@ use ringlane_types::time::{Deadline, Instant};
 
 const SHIFT_MILLIS: u64 = DIRTY_SHIFT.as_millis() as u64;
 
-/// Whether the item stands for a row that is being loaded.
-pub(super) fn is_lease(head: &Head, items: &Items) -> bool {
-    head.is_lease(items.memory())
-}
-
 /// The digest of the row for which an item stands.
 pub(super) fn digest_of(head: &Head, items: &Items) -> u64 {
     match head.is_placeholder(items.memory()) {
@@ -49,10 +44,10 @@ impl Keyspace<'_> {
         if let Some(row) = head.filter(|head| head.is_followed_row(self.items.memory())) {
             self.items.list_row(row.item);
         }
-        queue.has_copies |= head.is_some_and(|head| !is_lease(&head, self.items));
+        queue.has_copies |= head.is_some_and(|head| !head.is_lease(self.items.memory()));
         let Some((head, mode)) = head.filter(|head| is_dirty(head.marks)).zip(mode.for_writes())
         else {
-            if let Some(head) = head.filter(|head| is_lease(head, self.items))
+            if let Some(head) = head.filter(|head| head.is_lease(self.items.memory()))
                 && hash.database() == queue.database
             {
                 queue.add_load((due, hash.to_bits(), head.version), now);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::tracking::{digest_of, is_lease};
+use super::tracking::digest_of;
 use crate::Shard;
 use crate::keyspace::{keyspace, naming};
 use crate::observers::dirty::{Audience, DirtyEntry, Load, PATIENCE, first_due};
@@ -111,7 +111,7 @@ impl Shard {
         let mut skipped = Vec::new();
         for &load in queue.loads.range(..=(now, u64::MAX, u64::MAX)).take(count + SKIPPED_MAX) {
             let lease = item_of((load.1, load.2), items);
-            match lease.filter(|head| is_lease(head, items) && items.is_alive(head, now)) {
+            match lease.filter(|head| head.is_lease(items.memory()) && items.is_alive(head, now)) {
                 None => ended.push(load),
                 Some(_) if found.len() == count => break,
                 Some(head) if is_decided(head.key(items.memory()), load.2) => {
