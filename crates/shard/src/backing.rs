@@ -68,18 +68,32 @@ impl Shard {
     /// Backs the keys of database 0 that have these prefixes. The shard must have none of them.
     pub fn back_keys(&mut self, prefixes: Vec<BackedPrefix>) {
         let hasher = self.items.hash_secret().table_hasher();
+        self.items.row_pages.written = prefixes.clone();
         self.observers.dirty = Some(Box::new(DirtyQueue::new(Prefixes::new(prefixes), hasher)));
+        self.update_row_database();
         self.has_work = true;
     }
 
     /// Sets the shard's number for the database that clients know as 0.
     pub fn set_backed_database(&mut self, database: Database) {
         self.observers.dirty.iter_mut().for_each(|queue| queue.database = database);
+        self.update_row_database();
     }
 
     /// Sets whether backed keys are served, or refused because the cluster may be rolled back.
     pub fn set_finalized(&mut self, is_finalized: bool) {
         self.observers.dirty.iter_mut().for_each(|queue| queue.is_finalized = is_finalized);
+        self.update_row_database();
+    }
+
+    fn update_row_database(&mut self) {
+        let queue = self.observers.dirty.as_ref().filter(|queue| queue.is_finalized);
+        let database = queue.map(|queue| queue.database);
+        if database != self.items.row_pages.database {
+            self.items.row_pages.database = database;
+            // Other items are rows now.
+            self.items.sweep_all_pages();
+        }
     }
 
     /// The mode of a key; `None` if it is not backed.

@@ -140,6 +140,16 @@ impl Keyspace<'_> {
         self.items.remove(head, RemovalReason::Expired, self.observers);
     }
 
+    /// Leaves a tombstone for a writable row that is about to be evicted, as if it had expired. A
+    /// read from a quorum could otherwise return another replica's record from before its write.
+    pub(crate) fn bury_row(&mut self, head: &Head, now: Instant) {
+        let is_written = !head.is_followed_row(self.items.memory());
+        if is_written && !self.items.wheel().is_held() && self.items.is_alive(head, now) {
+            let used_at = self.items.last_used(head, now);
+            self.versions.bury(head, head.version, used_at, now, self.items, self.counters);
+        }
+    }
+
     pub(crate) fn remove_record(&mut self, key: &[u8], hash: KeyHash) {
         self.observers.record_dropped(key, hash, self.items, self.versions);
         self.changing(|keys| keys.drop_record(key, hash));

@@ -1,4 +1,4 @@
-//! Evicts followed rows under the policies that must keep other keys.
+//! Evicts [rows](crate::items::row_pages) under the policies that must keep other keys.
 //!
 //! Rows go in the order of their chunks, which frees whole pages. A new row takes a chunk behind
 //! the walk, and so stays for about one round.
@@ -42,6 +42,7 @@ impl Allocator {
                 keys.items.list_row(head.item);
                 is_blocked = true;
             } else {
+                keys.bury_row(&head, now);
                 self.evict(&head, now, keys);
                 evicted += 1;
             }

@@ -3,7 +3,7 @@
 //! As in Redis, the victim is the lowest-ranked key of a small sample. The victim may have any
 //! size, since the class that needs a chunk may hold no key with a TTL; compaction turns the freed
 //! chunks into pages. Samples come from random index buckets, and from the TTL wheel if keys with a
-//! TTL are rare. If there is none, and under the policy `none`, the victims are followed `rows`.
+//! TTL are rare. If there is none, and under the policy `none`, the victims are `rows`.
 
 use super::Allocator;
 use crate::items::Items;
@@ -45,9 +45,7 @@ impl Allocator {
 
     /// Whether the policy allows evicting this live item.
     pub(crate) fn may_evict(&self, head: &Head, items: &Items) -> bool {
-        self.evicts_any_key
-            || self.may_evict_with(items.deadline_of(head))
-            || head.is_followed_row(items.memory())
+        self.evicts_any_key || self.may_evict_with(items.deadline_of(head)) || items.is_row(head)
     }
 
     /// Whether the policy allows evicting an item with this deadline.

@@ -316,6 +316,9 @@ mod tests {
     fn a_write_without_memory_for_its_condition_changes_nothing() {
         for marks in [0, DIRTY] {
             let shard = &mut replica(marks);
+            // A clean item would give way to the other keys.
+            let (_, head) = shard.items.find_any(KEY, shard.hash_key(KEY)).unwrap();
+            shard.items.pin_exempt(head.item);
             let filler = |number: u32| number.to_le_bytes()[..KEY.len()].to_vec();
             let mut fill = |key| {
                 matches!(store(shard, &filler(key), StoreMode::Set, 2), Response::Stored { .. })
@@ -324,6 +327,7 @@ mod tests {
             let count =
                 (0..).filter(|it| filler(*it)[1] != b':').take_while(|it| fill(*it)).count();
             assert!(count > 1000);
+            shard.changing(|shard| shard.items.unpin(head.item, &mut shard.observers));
             // That leaves a chunk for the value alone.
             shard.remove_record(&filler(0), shard.hash_key(&filler(0)[..]));
             assert!(matches!(store(shard, KEY, StoreMode::Replace, 3), Response::OutOfMemory));

@@ -85,7 +85,7 @@ impl Shard {
         self.items.row_pages.begin_sweep();
     }
 
-    /// Frees the rows of dropped prefixes. Each chunk costs one of `budget`. Returns whether some
+    /// Frees the followed rows of dropped prefixes. Each chunk costs one of `budget`. Returns whether some
     /// may be left.
     #[cold]
     pub(crate) fn sweep_rows(&mut self, now: Instant, budget: &mut Budget) -> bool {
@@ -93,7 +93,11 @@ impl Shard {
             self.items.row_pages.enter();
             let RowStep::Row(head) = self.items.row_step() else { continue };
             let is_used = matches!(self.items.view(now).classify(head), ChunkState::Unevictable);
-            if is_used || !self.is_outdated(head.key(self.items.memory()), &head) {
+            let memory = self.items.memory();
+            // In the other modes it may be a key that was written before its prefix was backed.
+            let is_dropped =
+                head.is_followed_row(memory) && self.is_outdated(head.key(memory), &head);
+            if is_used || !is_dropped {
                 self.items.list_row(head.item);
                 continue;
             }

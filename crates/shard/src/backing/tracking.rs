@@ -41,7 +41,7 @@ impl Keyspace<'_> {
         let (former, due) = (queue.get(hash), first_due(is_own, now));
         let head = self.items.find_any(key, hash).map(|(_, head)| head);
         head.iter().for_each(|head| queue.observe(head.version));
-        if let Some(row) = head.filter(|head| head.is_followed_row(self.items.memory())) {
+        if let Some(row) = head.filter(|head| self.items.is_row(head)) {
             self.items.list_row(row.item);
         }
         queue.has_copies |= head.is_some_and(|head| !head.is_lease(self.items.memory()));

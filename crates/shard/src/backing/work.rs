@@ -244,6 +244,7 @@ impl Shard {
             // There is no memory for a deadline.
             return self.drop_cached(key, head, now);
         }
+        self.items.list_row(head.item);
         self.observers.journal_delta(&naming(key), None, Some(head.version), &self.items);
     }
 

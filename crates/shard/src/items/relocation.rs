@@ -39,7 +39,7 @@ impl Items {
 
     pub(crate) fn move_item(&mut self, head: &Head, to: ItemRef) {
         self.copy_chunk(head.item, to);
-        if head.is_followed_row(self.slab.memory()) {
+        if self.is_row(head) {
             self.list_moved_row(to);
         }
         if let Some(chain) = head.chain(self.slab.memory()) {

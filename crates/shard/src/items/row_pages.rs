@@ -1,19 +1,27 @@
-//! The pages that may hold followed rows, and a walk through their chunks.
+//! The pages that may hold *rows*, and a walk through their chunks.
 //!
-//! Such a row can be loaded again, so every policy may evict it. With these pages, finding one
-//! costs nothing for the pages of other items. The walk takes a page off the list when it enters
-//! it, so its caller lists the page again for each row that stays.
+//! A row is a clean item of a backed prefix, in any mode. It can be loaded again, so every policy
+//! may evict it. With these pages, finding one costs nothing for the pages of other items. The walk
+//! takes a page off the list when it enters it, so its caller lists the page again for each row that
+//! stays.
 
 use std::collections::BTreeSet;
 
 use super::Items;
 use ringlane_memory::item::{self, Head, Kind};
 use ringlane_memory::slab::CLASS_INDEX;
+use ringlane_types::ValueType;
+use ringlane_types::backing::{BackedPrefix, is_dirty};
+use ringlane_types::key::Database;
 use ringlane_types::request::ItemRef;
 
 /// Each set has at most all pages of the shard.
 #[derive(Default)]
 pub(crate) struct RowPages {
+    /// The prefixes of the modes `through` and `behind`, whose clean items have no mark.
+    pub(crate) written: Vec<BackedPrefix>,
+    /// Their database; `None` while a rollback could make their keys ordinary ones.
+    pub(crate) database: Option<Database>,
     listed: BTreeSet<u32>,
     /// The pages that may hold rows of a dropped prefix. The walk enters them first.
     unswept: BTreeSet<u32>,
@@ -72,6 +80,24 @@ pub(crate) enum RowStep {
 }
 
 impl Items {
+    /// Whether an item is a row.
+    #[inline]
+    pub(crate) fn is_row(&self, head: &Head) -> bool {
+        head.is_followed_row(self.memory())
+            || !self.row_pages.written.is_empty() && self.is_written_row(head)
+    }
+
+    #[inline(never)]
+    fn is_written_row(&self, head: &Head) -> bool {
+        let memory = self.memory();
+        let key = head.full_key(memory);
+        Some(key.database) == self.row_pages.database
+            && self.row_pages.written.iter().any(|it| key.bytes.starts_with(it.prefix.as_bytes()))
+            && self.type_of(head) == ValueType::String
+            && !is_dirty(head.marks)
+            && !head.is_lease(memory)
+    }
+
     /// Lists the page of a row that is new, or that the walk has passed.
     pub(crate) fn list_row(&mut self, row: ItemRef) {
         self.row_pages.listed.insert(self.slab.page_of(row));
@@ -106,6 +132,6 @@ impl Items {
             return RowStep::Other;
         }
         let head = Head::read(memory, chunk);
-        if head.is_followed_row(memory) { RowStep::Row(head) } else { RowStep::Other }
+        if self.is_row(&head) { RowStep::Row(head) } else { RowStep::Other }
     }
 }
