@@ -3,6 +3,7 @@
 //! As in libpq, each address of each host has its own time limit. Unlike there, an address that has
 //! just exceeded it is tried last, because the sidecar opens many connections after a failover.
 
+use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -200,39 +201,44 @@ impl Connector {
     }
 
     /// Finds the first server that fits, or with [`Self::tracks_primary`] the first of the best.
-    /// Also returns whether all other servers that it has tried have shown their role.
+    /// Unless that accepts writes, also returns whether all other servers have shown their role.
     async fn search(&self, options: &str) -> Result<(Connected, bool), Failure> {
+        let mut hosts = self.balanced((0..self.hosts.len()).collect()).into_iter();
+        let mut routes = VecDeque::new();
+        let mut postponed = VecDeque::new();
         let mut failures = Vec::new();
-        let mut postponed = Vec::new();
-        let mut best = None;
-        for host in self.balanced((0..self.hosts.len()).collect()) {
-            let routes = within(self.timeout(), self.routes(host)).await;
-            let routes = routes.map_err(|failure| failures.push((host, failure)));
-            for route in routes.unwrap_or_default() {
+        let mut best = None::<Connected>;
+        loop {
+            let standing = best.as_ref().map_or(Standing::Standby, Connected::standing);
+            let route = if standing == Standing::Writable {
+                break;
+            } else if let Some(route) = routes.pop_front() {
                 if self.was_silent(route) {
-                    postponed.push(route);
+                    postponed.push_back(route);
                     continue;
                 }
-                match self.connect_by(route, options).await {
-                    Ok(found) if found.standing() == Standing::Writable => {
-                        return Ok((found, true));
-                    }
-                    Ok(found) => best = Some(found.or_earlier(best)),
+                route
+            } else if let Some(host) = hosts.next() {
+                match within(self.timeout(), self.routes(host)).await {
+                    Ok(found) => routes.extend(found),
                     Err(failure) => failures.push((host, failure)),
                 }
-            }
-        }
-        for route in postponed {
-            if let Some(best) = best.take_if(|it| it.standing() > Standing::Standby) {
-                return Ok((best, false));
-            }
+                continue;
+            } else if standing == Standing::Standby
+                && let Some(route) = postponed.pop_front()
+            {
+                route
+            } else {
+                break;
+            };
             match self.connect_by(route, options).await {
                 Ok(found) => best = Some(found.or_earlier(best)),
                 Err(failure) => failures.push((route.host, failure)),
             }
         }
         if let Some(best) = best {
-            return Ok((best, failures.iter().all(|(_, failure)| failure.is_of_role)));
+            let have_replied = failures.iter().all(|(_, failure)| failure.is_of_role);
+            return Ok((best, have_replied && postponed.is_empty()));
         }
         let named = failures.into_iter().map(|(host, failure)| match self.hosts.len() {
             1 => failure,
