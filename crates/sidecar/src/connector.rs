@@ -22,7 +22,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::conninfo::{Environment, Parameters, find_password, read_password_file};
 use crate::failure::{Failure, Kind};
-use crate::primary::{Candidate, Standing, Tracker, Writable, timeline};
+use crate::primary::{Candidate, Standing, Tracker};
 use crate::retry::{warn_rarely, within};
 use crate::role::Role;
 use crate::tls::{self, Verification};
@@ -248,22 +248,20 @@ impl Connector {
         Err(all.unwrap_or_else(|| Failure::new(Kind::Outage, "the host has no address")))
     }
 
-    /// Asks all addresses at once whether the primary has a [rival](crate::primary).
-    pub async fn compare_servers(&self) {
+    /// Asks all other addresses at once whether the server at `route` has a [rival](crate::primary).
+    pub async fn find_rival(&self, route: Route, candidate: Option<Candidate>) {
+        let Some(own) = candidate else { return };
         let hosts = (0..self.hosts.len()).map(|host| within(self.timeout(), self.routes(host)));
-        let mut routes = Vec::from_iter(join_all(hosts).await.into_iter().flatten().flatten());
-        if routes.len() == 1 {
-            routes.clear();
-        }
-        let servers = join_all(routes.into_iter().map(|route| self.writable_at(route))).await;
-        self.primary.compare(&Vec::from_iter(servers.into_iter().flatten()));
+        let routes = join_all(hosts).await.into_iter().flatten().flatten();
+        let others = routes.filter(|it| it.host != route.host || it.address != route.address);
+        let rivals = join_all(others.map(|other| self.rival_at(other, &own))).await;
+        self.primary.set_rival(&own, rivals.into_iter().flatten().next());
     }
 
-    async fn writable_at(&self, route: Route) -> Option<Writable<'_>> {
-        let connected = self.connect_by(route, "").await.ok()?;
-        let candidate = connected.candidate.filter(|it| it.standing == Standing::Writable)?;
-        let timeline = within(self.timeout(), timeline(&connected.client)).await.ok()?;
-        Some(Writable { host: &self.hosts[route.host].name, candidate, timeline })
+    /// The name of the route's host, if its server is a rival of `own`.
+    async fn rival_at(&self, route: Route, own: &Candidate) -> Option<String> {
+        let other = self.connect_by(route, "").await.ok()?.candidate?;
+        other.is_rival_of(own).then(|| self.hosts[route.host].name.clone())
     }
 
     /// Shuffles hosts or addresses, if `load_balance_hosts` asks for that. The search for the primary

@@ -31,6 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
 
@@ -44,6 +45,7 @@ use self::server::{Server, Source};
 use self::slot::Slot;
 use crate::config::Config;
 use crate::connection::{Connection, Query};
+use crate::connector::Connected;
 use crate::failure::{Failure, Kind};
 use crate::retry::{Backoff, warn_rarely};
 
@@ -114,29 +116,24 @@ impl Follower {
 
 /// Keeps opening connections, since only a new one shows where a name, an address or a proxy leads
 /// now. The others [follow it](crate::primary).
-pub async fn probe(config: &Config) -> Infallible {
+pub async fn probe(config: &Arc<Config>) -> Infallible {
     if !config.follows_changes() {
         return std::future::pending().await;
     }
     let pause = PROBE_PAUSE_MAX.min(config.following.lag_max / 2);
-    let connect = async {
-        loop {
-            sleep(pause).await;
-            if let Err(failure) = config.database.connect("").await {
-                warn_rarely!("cannot check which server is the primary: {failure}");
+    // At most one search, since it waits for each silent host.
+    let mut search = JoinSet::new();
+    loop {
+        search.try_join_next();
+        match config.database.connect("").await {
+            Ok(Connected { route, candidate, .. }) if search.is_empty() => {
+                let config = config.clone();
+                search.spawn(async move { config.database.find_rival(route, candidate).await });
             }
+            Ok(_) => {}
+            Err(failure) => warn_rarely!("cannot check which server is the primary: {failure}"),
         }
-    };
-    // Apart from that, since it waits for each silent host.
-    let compare = async {
-        loop {
-            config.database.compare_servers().await;
-            sleep(pause).await;
-        }
-    };
-    tokio::select! {
-        never = connect => never,
-        never = compare => never,
+        sleep(pause).await;
     }
 }
 
@@ -175,7 +172,8 @@ pub async fn publish(config: &Config) -> Result<(), Failure> {
 /// Fails with all that keeps the changes from being streamed.
 pub async fn check_stream(config: &Config) -> Result<(), Failure> {
     let server = Server::open(config).await?;
-    config.database.compare_servers().await;
+    let Connected { route, candidate, .. } = config.database.connect("").await?;
+    config.database.find_rival(route, candidate).await;
     let (mut problems, mut tables) = (Vec::new(), Vec::new());
     let streamed = async { server.position_for(&Source::open(config).await?).await };
     problems.extend(streamed.await.err().map(|failure| failure.to_string()));

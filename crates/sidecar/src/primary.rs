@@ -37,6 +37,8 @@ pub struct Candidate {
     /// Distinguishes it from other servers.
     started_at: String,
     pub standing: Standing,
+    /// `None` on a standby, and if a server that accepts writes does not reveal it.
+    pub timeline: Option<u32>,
 }
 
 /// What the connections of one URL have found.
@@ -52,13 +54,6 @@ pub struct Primary {
     rival: Option<String>,
 }
 
-/// A server that accepts writes.
-pub struct Writable<'w> {
-    pub host: &'w str,
-    pub candidate: Candidate,
-    pub timeline: u32,
-}
-
 /// Holds the [`Primary`], and notifies its subscribers when that is left.
 #[derive(Clone, Default)]
 pub struct Tracker(watch::Sender<Primary>);
@@ -66,19 +61,28 @@ pub struct Tracker(watch::Sender<Primary>);
 impl Candidate {
     pub async fn read(client: &Client) -> Result<Self, Failure> {
         let row = first_row(client, SERVER).await?;
-        let standing = if row.get(1) == Some("t") {
-            Standing::Standby
-        } else if row.get(2) == Some("off") {
-            Standing::Writable
-        } else {
-            Standing::ReadOnly { timeline: timeline(client).await? }
+        let started_at = row.get(0).ok_or_else(malformed)?.into();
+        if row.get(1) == Some("t") {
+            return Ok(Self { started_at, standing: Standing::Standby, timeline: None });
+        }
+        let timeline = timeline(client).await;
+        let standing = match row.get(2) {
+            Some("off") => Standing::Writable,
+            _ => Standing::ReadOnly { timeline: timeline.clone()? },
         };
-        Ok(Self { started_at: row.get(0).ok_or_else(malformed)?.into(), standing })
+        Ok(Self { started_at, standing, timeline: timeline.ok() })
+    }
+
+    /// Whether both servers accept writes, and this one was promoted later.
+    pub fn is_rival_of(&self, other: &Self) -> bool {
+        self.standing == Standing::Writable
+            && other.standing == Standing::Writable
+            && other.timeline.is_some_and(|it| self.timeline > Some(it))
     }
 }
 
 /// Fails on a standby.
-pub async fn timeline(client: &Client) -> Result<u32, Failure> {
+async fn timeline(client: &Client) -> Result<u32, Failure> {
     let row = first_row(client, TIMELINE).await?;
     row.get(0).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or_else(malformed)
 }
@@ -125,14 +129,14 @@ impl Tracker {
         });
     }
 
-    /// Notes whether one of these servers was promoted later than the primary, if that is among them.
-    pub fn compare(&self, servers: &[Writable<'_>]) {
-        let own = servers.iter().find(|it| self.is_primary(&it.candidate));
-        let rival = own.and_then(|own| servers.iter().find(|it| it.timeline > own.timeline));
-        self.0.send_if_modified(|primary| {
-            primary.rival = rival.map(|it| it.host.into());
-            false
-        });
+    /// Notes the host of a server's rival, if that server is still the primary.
+    pub fn set_rival(&self, candidate: &Candidate, rival: Option<String>) {
+        if self.is_primary(candidate) {
+            self.0.send_if_modified(|primary| {
+                primary.rival = rival;
+                false
+            });
+        }
     }
 
     /// Fails while the primary has a rival, or has become read-only.
