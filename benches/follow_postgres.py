@@ -52,7 +52,9 @@ class Followed(Bench):
         self.writer = stack.enter_context(
             subprocess.Popen(self.psql, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
         )
-        wait_for("an invalidation", lambda: self.update(1) > 0 and self.counter("invalidations") > 0)
+        wait_for("an invalidation", lambda: self.update(1) > 0 and self.metric("invalidations_total") > 0)
+        # That can overtake the drop with which a stream begins. A confirmation cannot, and only one lowers the lag.
+        wait_for("a confirmation", self.is_lag_falling)
 
     def lines(self, request: str) -> list[bytes]:
         """The reply in memcached's protocol, without its last line."""
@@ -64,11 +66,16 @@ class Followed(Bench):
             lines.append(line)
         return lines
 
-    def counter(self, name: str) -> int:
+    def metric(self, name: str) -> float:
         with closing(HTTPConnection("127.0.0.1", self.admin, timeout=30)) as admin:
             admin.request("GET", "/metrics")
             page = admin.getresponse().read().decode()
-        return int(page.split(f"\nringlane_followed_{name}_total ")[1].split()[0])
+        return float(page.split(f"\nringlane_followed_{name} ")[1].split()[0])
+
+    def is_lag_falling(self) -> bool:
+        before = self.metric("lag_seconds")
+        time.sleep(0.05)
+        return self.metric("lag_seconds") < before
 
     def read(self, row: int) -> int:
         return int(json.loads(self.lines(f"get items:{row}")[1])["n"])
@@ -106,17 +113,19 @@ def main() -> int:
         script.write_text(UPDATE.format(last=given.rows - more, more=more))
         load = ["-n", "-M", "prepared", "-f", script, "-c", given.connections, "-T", given.seconds]
         command = [bench.programs / "pgbench", *load, "--rate", given.rate / given.rows_per_commit, bench.url]
-        drops, millis, rows = bench.counter("drops"), [], random.Random(0)
+        drops = bench.metric("drops_total")
+        millis = []
+        rows = random.Random(0)
         with subprocess.Popen([str(word) for word in command], stdout=printed) as pgbench:
             while pgbench.poll() is None:
                 millis.append(bench.probe(rows.randint(1, given.rows)))
                 time.sleep(0.005)
-        drops = bench.counter("drops") - drops
+        drops = bench.metric("drops_total") - drops
         printed.seek(0)
         rate = float(printed.read().split("tps = ")[1].split()[0]) * given.rows_per_commit
     millis.sort()
     p50, p99 = (millis[int(share * len(millis))] for share in (0.5, 0.99))
-    print(f"{rate:,.0f} updates per second (target: {given.rate:,}), {len(millis):,} probes, {drops} drops")
+    print(f"{rate:,.0f} updates per second (target: {given.rate:,}), {len(millis):,} probes, {drops:.0f} drops")
     print(f"visible after: p50 {p50:.1f} ms, p99 {p99:.1f} ms (target: {P99_MILLIS_MAX}), max {millis[-1]:.1f} ms")
     return 0 if p99 <= P99_MILLIS_MAX and rate >= RATE_SHARE_MIN * given.rate and drops == 0 else 1
 
