@@ -36,7 +36,7 @@ fn hello_offers_leases_only_with_versions() {
         let list = connect(server.address()).hello(None);
         assert_eq!(
             Topology::from_bytes(&list).map(|it| it.features),
-            Ok(expected | features::FOLLOWING | features::AUDIT)
+            Ok(expected | features::FOLLOWING | features::AUDIT | features::TIMELINES)
         );
     }
 }

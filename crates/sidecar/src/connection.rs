@@ -139,7 +139,13 @@ impl Connection {
                 "new connections no longer lead to this server",
             ));
         }
+        self.primary.check_current()?;
         result
+    }
+
+    /// The timeline of its server, if that is known.
+    pub fn timeline(&self) -> Option<u32> {
+        self.candidate.as_ref()?.timeline
     }
 
     /// Whether it is of no further use.

@@ -78,7 +78,12 @@ impl Follower {
         loop {
             tokio::select! {
                 Err(failure) = stream::follow(config, &self.slot, &self.nodes, &self.status) => {
-                    if self.status.send_replace(Status::default()).confirmed.is_some() {
+                    let last = self.status.borrow().clone();
+                    // A drop may not have reached all cores yet.
+                    if !last.only_drops() {
+                        self.status.send_replace(Status::default());
+                    }
+                    if last.confirmed.is_some() {
                         log::warn!("the stream of changes has ended: {failure}");
                         backoff.reset();
                     } else {

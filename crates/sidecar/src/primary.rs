@@ -9,6 +9,12 @@
 //!
 //! If the former primary still accepts writes and comes first, libpq takes it too, and either server
 //! may be the application's. The promoted one is then its *rival*, which stops the stream.
+//!
+//! Another sidecar may reach a successor that this one does not. Its confirmations would keep the old
+//! rows cached that this one loads. So the nodes report the timeline from which they get
+//! confirmations, and a server with an earlier one is *superseded*: its loads and its stream fail.
+
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tokio_postgres::Client;
@@ -19,6 +25,8 @@ use crate::role::first_row;
 const SERVER: &str = "SELECT extract(epoch FROM pg_postmaster_start_time()), pg_is_in_recovery(),
     current_setting('transaction_read_only')";
 const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_flush_lsn()), 8)";
+/// How long a server counts as superseded after a node has last reported a later timeline.
+const SUPERSEDED_FOR: Duration = Duration::from_secs(2);
 
 /// How likely a server is to be the current primary, from worst to best.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +60,15 @@ pub struct Primary {
     is_demoted: bool,
     /// The name of the rival's host.
     rival: Option<String>,
+    timeline: Option<u32>,
+    /// Until when the server counts as superseded.
+    superseded_until: Option<Instant>,
+}
+
+impl Primary {
+    fn is_superseded(&self) -> bool {
+        self.superseded_until.is_some_and(|until| Instant::now() < until)
+    }
 }
 
 /// Holds the [`Primary`], and notifies its subscribers when that is left.
@@ -114,6 +131,10 @@ impl Tracker {
             if primary.started_at.as_ref() != Some(&candidate.started_at) {
                 primary.rival = None;
             }
+            if primary.timeline != candidate.timeline {
+                primary.superseded_until = None;
+            }
+            primary.timeline = candidate.timeline;
             primary.is_demoted = candidate.standing < primary.standing;
             primary.standing = primary.standing.max(candidate.standing);
             let former = primary.started_at.replace(candidate.started_at.clone());
@@ -139,6 +160,29 @@ impl Tracker {
         }
     }
 
+    /// Notes that a node gets confirmations from this timeline. If that supersedes the primary, it
+    /// counts as a departure, so that the rows from there are dropped.
+    pub fn observe_timeline(&self, timeline: u32) {
+        self.0.send_if_modified(|primary| {
+            if primary.timeline.is_none_or(|own| own >= timeline) {
+                return false;
+            }
+            let is_new = !primary.is_superseded();
+            primary.superseded_until = Some(Instant::now() + SUPERSEDED_FOR);
+            is_new
+        });
+    }
+
+    /// Fails as in an outage while the primary is superseded.
+    pub fn check_current(&self) -> Result<(), Failure> {
+        let message = "the server is a former primary, since the cache follows one that was \
+                       promoted later: let database lead there, or stop this sidecar";
+        match self.0.borrow().is_superseded() {
+            true => Err(Failure::new(Kind::Outage, message)),
+            false => Ok(()),
+        }
+    }
+
     /// Fails while the primary has a rival, or has become read-only.
     pub fn check_undisputed(&self) -> Result<(), Failure> {
         let primary = self.0.borrow();
@@ -159,7 +203,7 @@ impl Tracker {
         self.0.borrow().started_at.as_ref() == Some(&candidate.started_at)
     }
 
-    /// Changes whenever a server is left.
+    /// Changes whenever a server is left or superseded.
     pub fn departures(&self) -> watch::Receiver<Primary> {
         self.0.subscribe()
     }

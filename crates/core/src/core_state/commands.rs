@@ -107,7 +107,7 @@ impl CoreState {
             CommandPlan::TakeWork(query) => self.sidecars.hand_out(cx, to, query),
             CommandPlan::Audit(query) => super::backing::audit(cx, to, &query),
             CommandPlan::Follow(prefixes) => {
-                super::backing::follow(cx, to, &prefixes);
+                self.sidecars.follow(cx, to, &prefixes);
                 self.has_remote_work |= self.engine.has_backed_keys();
             }
             CommandPlan::Stop => {

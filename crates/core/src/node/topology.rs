@@ -60,6 +60,7 @@ pub(crate) fn report(
         features: backing
             | features::FOLLOWING
             | features::AUDIT
+            | features::TIMELINES
             | if has_leases { features::ALL } else { features::ALL & !features::LEASES },
         backed: config.backed.iter().map(|it| (it.mode, &*it.prefix)).collect(),
         ..Topology::default()

@@ -94,6 +94,8 @@ pub mod features {
     pub const FOLLOWING: u32 = 128;
     /// WORK_AUDIT, for sidecars.
     pub const AUDIT: u32 = 256;
+    /// The timeline in WORK_FOLLOW, for sidecars.
+    pub const TIMELINES: u32 = 512;
 }
 
 /// In the consistency field of a request: the reply must report how many replicas agreed.

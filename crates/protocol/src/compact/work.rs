@@ -6,6 +6,7 @@
 //! entry    kind u8 | key length u16 | value length u32 | client flags u32 | version u64 | key | value
 //!          [| count u8 | (version u64 | digest u64)...]
 //! prefix   mode u8 | lag u32 | generation u64 | confirmed u64 | retained u64 | length u8 | prefix
+//! timeline 0 u8 | timeline u32
 //! ```
 
 pub use crate::admin_command::WorkQuery;
@@ -15,6 +16,8 @@ use ringlane_types::backing::{
 use ringlane_types::request::Value;
 use ringlane_types::wire::{Reader, Writer};
 
+/// Begins a timeline, where a prefix has its mode.
+const TIMELINE: u8 = 0;
 /// The flag that asks only for write-through records and loads.
 const URGENT: u8 = 1;
 /// The flag that asks for the two bits below.
@@ -90,7 +93,20 @@ pub fn write_followed(prefix: &FollowedPrefix<'_>, out: &mut Vec<u8>) {
     out.put(prefix.prefix.as_bytes());
 }
 
-/// Decodes the value of a WORK_FOLLOW; `None` unless valid prefixes fill it exactly.
+/// Begins the value of a WORK_FOLLOW with the timeline of the server whose changes it confirms, or 0.
+pub fn write_timeline(timeline: u32, out: &mut Vec<u8>) {
+    out.put_u8(TIMELINE);
+    out.put_u32(timeline);
+}
+
+/// Removes the timeline from the value of a WORK_FOLLOW, if it begins with one.
+pub fn take_timeline(value: &mut &[u8]) -> Option<u32> {
+    let (timeline, prefixes) = value.strip_prefix(&[TIMELINE])?.split_first_chunk()?;
+    *value = prefixes;
+    Some(u32::from_le_bytes(*timeline))
+}
+
+/// Decodes the prefixes of a WORK_FOLLOW; `None` unless valid prefixes fill it exactly.
 pub fn read_followed(value: &[u8]) -> Option<Vec<FollowedPrefix<'_>>> {
     let (mut reader, mut prefixes) = (Reader::new(value), Vec::new());
     while reader.left() > 0 {
@@ -116,6 +132,11 @@ pub fn read_followed(value: &[u8]) -> Option<Vec<FollowedPrefix<'_>>> {
 /// Decodes the response to a WORK_FOLLOW: the time of the core in milliseconds.
 pub fn read_core_time(reply_value: &[u8]) -> Option<u64> {
     reply_value.first_chunk().map(|time| u64::from_le_bytes(*time))
+}
+
+/// Decodes the timeline that follows that time, if the request had one.
+pub fn read_core_timeline(reply_value: &[u8]) -> Option<u32> {
+    reply_value.get(8..)?.first_chunk().map(|timeline| u32::from_le_bytes(*timeline))
 }
 
 #[cfg(test)]

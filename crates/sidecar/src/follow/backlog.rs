@@ -33,6 +33,8 @@ pub struct Status {
     pub prefixes: BTreeMap<usize, PrefixStatus>,
     /// Every change that was committed before this time is covered.
     pub confirmed: Option<Instant>,
+    /// The timeline of the stream's server, or 0.
+    pub timeline: u32,
     pub retained_wal_bytes: u64,
     /// By the id of a node, how often invalidations may not have reached it. It drops all prefixes
     /// when that changes.
@@ -45,6 +47,13 @@ impl Status {
         let generation = RandomState::new().hash_one(0) | 1;
         let state = PrefixStatus { generation, is_complete: false };
         Self { prefixes: prefixes.map(|prefix| (prefix, state)).collect(), ..Self::default() }
+    }
+
+    /// Whether it says no more than [`Self::dropping`].
+    pub fn only_drops(&self) -> bool {
+        self.confirmed.is_none()
+            && self.retained_wal_bytes == 0
+            && self.prefixes.values().all(|prefix| !prefix.is_complete)
     }
 }
 

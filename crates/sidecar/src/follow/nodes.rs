@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use ringlane_protocol::compact::client::Frame;
 use ringlane_protocol::compact::opcode::request_flags::{ANY_ORDER, QUIET};
-use ringlane_protocol::compact::work::{read_core_time, write_followed};
+use ringlane_protocol::compact::work::{
+    read_core_time, read_core_timeline, write_followed, write_timeline,
+};
 use ringlane_protocol::compact::{Opcode, features};
 use ringlane_types::backing::{BackingMode, FollowedPrefix};
 use tokio::sync::watch;
@@ -22,6 +24,8 @@ use crate::retry::{Backoff, warn_rarely};
 /// The longest pause between attempts to reach a core.
 const RECONNECT_MAX: Duration = Duration::from_millis(500);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest time without asking a core for the timeline that it follows.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time that a node gets to confirm invalidations.
 const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 
@@ -108,9 +112,13 @@ impl Recipient<'_> {
         loop {
             let current = self.own_status(&status.borrow_and_update());
             clock = report(&mut link, config, &current, Some(clock)).await?;
-            if status.changed().await.is_err() {
-                // The sidecar is stopping.
-                return std::future::pending().await;
+            loop {
+                match timeout(POLL_INTERVAL, status.changed()).await {
+                    Ok(Ok(())) => break,
+                    // The sidecar is stopping.
+                    Ok(Err(_)) => return std::future::pending().await,
+                    Err(_) => clock = report(&mut link, config, &Status::default(), None).await?,
+                }
             }
         }
     }
@@ -141,6 +149,9 @@ async fn report(
 ) -> Result<Clock, Failure> {
     let mut value = Vec::new();
     let confirmed_at = clock.zip(status.confirmed).map_or(0, |(clock, time)| clock.at(time));
+    if link.features & features::TIMELINES != 0 {
+        write_timeline(status.confirmed.map_or(0, |_| status.timeline), &mut value);
+    }
     for (at, mapping) in config.followed() {
         let state = status.prefixes.get(&at).copied().unwrap_or_default();
         let prefix = FollowedPrefix {
@@ -155,6 +166,7 @@ async fn report(
     }
     let reply = link.call(Opcode::WorkFollow, &value, REPLY_TIMEOUT).await?;
     let millis = read_core_time(&reply).ok_or_else(|| malformed(Opcode::WorkFollow))?;
+    config.database.primary.observe_timeline(read_core_timeline(&reply).unwrap_or_default());
     Ok(Clock { millis, read: Instant::now() })
 }
 

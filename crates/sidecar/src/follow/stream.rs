@@ -200,6 +200,7 @@ impl Reader<'_> {
         }
         let received = self.progress.update(|backlog| {
             backlog.status.retained_wal_bytes = position.retained_bytes.unwrap_or_default();
+            backlog.status.timeline = self.server.connection.timeline().unwrap_or_default();
             backlog.mark(now, position.flushed);
             backlog.received()
         });

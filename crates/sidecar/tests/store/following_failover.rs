@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering::SeqCst};
 use ringlane_harness::cluster::{Cluster, Node};
 use ringlane_harness::network::Network;
 use ringlane_harness::postgresql::Postgresql;
-use ringlane_harness::{require, wait_for};
+use ringlane_harness::{Process, require, wait_for};
 
 use crate::followed::{Followed, ITEMS, PATIENT, failover_url, item, sections, switch_over};
 use crate::setup::{File, redis, wait_for_rows};
@@ -216,6 +216,64 @@ fn all_sidecars_follow_an_address_that_moves_away_from_a_writable_server() {
     }
     wait_for_rows(&setup, "SELECT count(*) FROM pg_replication_slots", "0");
     let _former = std::mem::replace(&mut setup.database, standby);
+    setup.wait_for_invalidation("items", 1);
+}
+
+/// Returns a sidecar whose URL has only the primary, and the standby.
+fn start_beside_standby(name: &str, primary: Postgresql) -> (Followed, Postgresql) {
+    primary.query(ITEMS);
+    primary.query("CREATE PUBLICATION ringlane FOR TABLE items");
+    let standby = primary.start_standby();
+    let url = primary.url();
+    (Followed::on(primary, &url, name, UNAUDITED, &["items"]), standby)
+}
+
+/// Starts a second sidecar on the promoted server. With both, no old row may stay.
+fn start_on_successor(name: &str, setup: &mut Followed, promoted: &Postgresql) -> Process {
+    promoted.query("UPDATE items SET n = 1");
+    let rest = UNAUDITED.to_owned() + &sections(&["items"]);
+    let mut second = File::new(name, setup.node.address(), &promoted.url(), &rest).serve(&[]);
+    second.wait_for_log("following");
+    wait_for("only current rows and errors", || {
+        // Either sidecar may take a load.
+        (0..5).all(|_| {
+            (1..=9).all(|id| {
+                let key = format!("items:{id}");
+                setup.redis(&["DEL", &key]);
+                setup.get(&key) != item(id, 0)
+            })
+        })
+    });
+    setup.sidecar.wait_for_log("the server is a former primary");
+    wait_for_rows(setup, "SELECT count(*) FROM pg_replication_slots", "0");
+    second
+}
+
+#[test]
+fn a_read_only_host_is_not_read_while_another_sidecar_follows_its_successor() {
+    let primary = require!(Postgresql::start_logical(), "PostgreSQL");
+    let (mut setup, standby) = start_beside_standby("left-behind", primary);
+    switch_over(&setup, &standby);
+    setup.sidecar.wait_for_log("the stream of changes has ended");
+    setup.wait_for_value("items:1", &item(1, 0));
+    let second = start_on_successor("ahead", &mut setup, &standby);
+    drop(second);
+
+    // A new sidecar has never seen the former primary accept writes.
+    setup.sidecar.signal("TERM");
+    setup.sidecar.wait();
+    setup.sidecar = setup.file.serve(&[]);
+    start_on_successor("ahead-again", &mut setup, &standby);
+}
+
+#[test]
+fn a_writable_host_is_not_read_until_no_sidecar_follows_its_successor() {
+    let primary = require!(Postgresql::start_logical(), "PostgreSQL");
+    let (mut setup, standby) = start_beside_standby("split", primary);
+    assert_eq!(standby.query("SELECT pg_promote()"), "t");
+    let second = start_on_successor("split-off", &mut setup, &standby);
+    drop(second);
+    setup.wait_for_value("items:1", &item(1, 0));
     setup.wait_for_invalidation("items", 1);
 }
 
