@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use ringlane_harness::cluster::{BOTH_PROTOCOLS, CLUSTER_PORT, COORDINATORS, Cluster, Node};
@@ -539,6 +540,39 @@ fn the_first_node_rejoins_although_its_snapshot_is_from_before_the_others_joined
     cluster.wait_ready();
     assert!(cluster.nodes.iter().all(|node| !node.log().contains("diverged history")));
     expect(&cluster.nodes[1], 0..KEYS, Some("new"));
+}
+
+#[test]
+fn the_snapshots_of_a_sharded_store_without_a_log_have_whole_transactions() {
+    const TAGS: u32 = 50;
+    let disks = Disks::new("whole");
+    let mut cluster = disks.cluster(3, &strict(&["--snapshot-dir", "--snapshot-rate", "1MiB"]));
+    let mut client = cluster.nodes[0].client();
+    (0..500).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE {key} 1999 x")), ":2000"));
+    let has_saved = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            cluster.nodes.iter().for_each(|node| assert_eq!(node.client().ask("SAVE"), "+OK"));
+            has_saved.store(true, SeqCst);
+        });
+        let tags = (0..1000).flat_map(|round| (0..TAGS).map(move |tag| (round, tag)));
+        for (round, tag) in tags.take_while(|_| !has_saved.load(SeqCst)) {
+            let command = format!("MSET {{{tag}}}a {round:03} {{{tag}}}b {round:03}");
+            assert_eq!(client.ask(&command), "+OK");
+        }
+    });
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    let mut client = cluster.nodes[0].client();
+    for tag in 0..TAGS {
+        let script = "return(redis.call('get',KEYS[1])==redis.call('get',KEYS[2]))";
+        assert_eq!(
+            client.ask(&format!("EVAL \"{script}\" 2 {{{tag}}}a {{{tag}}}b")),
+            ":1",
+            "{tag}"
+        );
+    }
 }
 
 #[test]

@@ -558,7 +558,7 @@ impl Shard {
     }
 
     /// Like [`Shard::begin_save`], but a replicated shard too saves its items as they are now. It leaves out
-    /// the tombstones, so no node can restart from these records.
+    /// the tombstones, so only a replica of the log can restart from these records.
     pub fn begin_save_of_moment(&mut self, now: Instant) {
         self.observers.begin_save_of_moment(now, &mut self.items, &self.versions);
         self.has_work = true;

@@ -47,6 +47,8 @@ pub(super) enum Order {
     Serve(Sender<()>),
     /// Begin a snapshot.
     Save(Sender<Handover>),
+    /// With several groups, begin a snapshot that has no part of a transaction.
+    SaveMoment(Sender<Handover>),
     /// In a cluster that spreads its keys, hold requests back and begin a snapshot of one moment.
     SaveShare(Sender<Handover>, Arc<Listers>),
     /// Let those requests go on, and report whether they have been held back until now.
@@ -112,6 +114,8 @@ struct Save {
     is_new: bool,
     /// The snapshot of a share waits for the running transaction.
     is_delayed: bool,
+    /// Requests are held back until it has begun, and no [`Order::Release`] follows.
+    releases_requests: bool,
     has_begun: bool,
     is_walked: bool,
     /// Since when the backlog has been full without a batch being handed over.
@@ -127,6 +131,7 @@ impl Save {
             spare: vec![Vec::new(); BATCHES_AWAY],
             is_new: true,
             is_delayed: false,
+            releases_requests: false,
             has_begun: false,
             is_walked: false,
             stalled_since: None,
@@ -182,7 +187,13 @@ impl CoreSnapshots {
 
     fn obey(&mut self, order: Order, engine: &mut Engine, now: Instant) {
         match order {
-            Order::Save(snapshot_writer) => {
+            Order::SaveMoment(snapshot_writer) if self.serves.is_some() => {
+                engine.coordinator_mut().expect("it has groups").begin_flush_pause(None, now);
+                self.holds_requests = true;
+                let save = Save::new(snapshot_writer);
+                self.save = Some(Save { is_delayed: true, releases_requests: true, ..save });
+            }
+            Order::Save(snapshot_writer) | Order::SaveMoment(snapshot_writer) => {
                 match self.serves {
                     Some(_) => engine.request_save(now),
                     None => engine.begin_last_save(now),
@@ -301,6 +312,9 @@ impl CoreSnapshots {
             let Some(start) = engine.take_save_start() else { return mem::take(&mut save.is_new) };
             save.has_begun = true;
             let _ = save.snapshot_writer.send(Handover::Begun(start));
+        }
+        if self.save.as_mut().is_some_and(|save| mem::take(&mut save.releases_requests)) {
+            self.release(engine, now);
         }
         self.record_deletions(engine, now);
         let Some(save) = &mut self.save else { return false };

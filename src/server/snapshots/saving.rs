@@ -145,7 +145,11 @@ impl SnapshotWriter {
         start: &mut SaveStart,
         mut pause: Option<Pause<'_>>,
     ) -> Result<Vec<CoreFile>, Unsaved> {
-        let mut collection = Collection::begin(node, &self.orders, Order::Save);
+        // No log completes the transactions that a rolling snapshot would hold in part.
+        let has_groups = node.running_log().is_some() && !node.config.mode().leads_all_keys();
+        let order =
+            if has_groups && node.journal.is_none() { Order::SaveMoment } else { Order::Save };
+        let mut collection = Collection::begin(node, &self.orders, order);
         let mut due = Instant::now();
         while !collection.is_complete() {
             if !is_final && node.is_stopping() {

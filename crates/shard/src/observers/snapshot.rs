@@ -7,7 +7,7 @@
 //!
 //! A standalone shard saves its items as they were at one `moment`. A replicated shard makes a
 //! `rolling` snapshot, which needs no copies: versions and the other replicas reconcile its records.
-//! Only for a backup of the whole cluster does it save one moment too.
+//! It saves one moment too for a backup of the whole cluster, and in a sharded store without a journal.
 
 use std::ops::Range;
 
