@@ -82,6 +82,7 @@ use log_writer::LogWriter;
 use mesh::{Mesh, MessageLane};
 use node::Node;
 use owned_path::pid_file::{self, PidFileError};
+use ringlane_core::node::Dismissal;
 use signals::Signals;
 use snapshots::{Backups, CoreSnapshots, SnapshotWriter};
 use threads::executor::CoreThread;
@@ -90,6 +91,9 @@ use tls::Tls;
 use warm::{Beginning, CoreMemory, WarmMemory};
 use worker::accepting::Acceptors;
 use worker::{CoreEdge, MovingCore, Worker};
+
+const CLOCK_SET_BACK: &str =
+    "the system clock was set back before this node could join its cluster: start the node again";
 
 /// Why the server could not start or had to stop.
 #[derive(Debug)]
@@ -141,6 +145,8 @@ impl ServerError {
     pub fn exit_code(&self) -> u8 {
         match self {
             ServerError::Superseded { .. } => 3,
+            // A further variant would break the programs that match on this type.
+            ServerError::Snapshot(sentence) if sentence == CLOCK_SET_BACK => 3,
             _ => 1,
         }
     }
@@ -239,8 +245,9 @@ fn run_node(mut config: NodeConfig, signals: Signals, log: &LogWriter) -> Result
     memory.iter().filter(|_| saves).for_each(|memory| memory.record_saved(&node));
     node.stored.refusal().cloned().map_or(Ok(()), Err).map_err(ServerError::Snapshot)?;
     log::info!(kind = "stop"; "stopped after running for {:.1} s", node.clock.uptime().as_secs_f64());
-    match (node.superseded_by(), &node.config.cluster) {
-        (Some(by), Some(cluster)) => {
+    match (node.dismissal(), &node.config.cluster) {
+        (Some(Dismissal::ClockSetBack), _) => Err(ServerError::Snapshot(CLOCK_SET_BACK.into())),
+        (Some(Dismissal::Superseded(by)), Some(cluster)) => {
             Err(ServerError::Superseded { node_id: cluster.node_id.clone(), by })
         }
         _ => Ok(()),

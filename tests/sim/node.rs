@@ -429,7 +429,10 @@ impl Node {
                     self.cores.iter_mut().for_each(|core| core.coordinator.clock_skipped(step));
                     self.skew = self.time(now).millis_after(now);
                 }
-                manager::ManagerEffect::Superseded { .. } => self.running = false,
+                manager::ManagerEffect::Superseded { .. }
+                | manager::ManagerEffect::ClockSetBack => {
+                    self.running = false;
+                }
                 manager::ManagerEffect::DataRejected(_) => {}
                 manager::ManagerEffect::HandedOver => self.handed_over = true,
                 manager::ManagerEffect::Log(line) => wants.log.push(line.text),

@@ -174,7 +174,7 @@ pub struct SharedNode {
     /// node stops.
     owes_goodbye: AtomicBool,
     ended: AtomicBool,
-    superseded_by: OnceLock<SocketAddr>,
+    dismissal: OnceLock<Dismissal>,
 }
 
 /// The parts of a [`SharedNode`] that come from outside.
@@ -191,6 +191,15 @@ pub struct NodeParts {
     pub layout: ShardLayout,
     /// The limits of the replicated log, if a node of a strict cluster is to run it.
     pub replicated_log: Option<LogLimits>,
+}
+
+/// Why a process cannot go on as a cluster node, although a later one may.
+#[derive(Clone, Copy, Debug)]
+pub enum Dismissal {
+    /// The process at this address has taken its place.
+    Superseded(SocketAddr),
+    /// Its time is far ahead of the corrected system clock.
+    ClockSetBack,
 }
 
 /// Statistics of one core, on separate cache lines.
@@ -217,9 +226,6 @@ impl SharedNode {
         let page_pool = page_pool(&config, &host, layout.is_pooled);
         let detail = config.prefix_delimiter.is_some();
         let clock = Clock::start(host.clone());
-        let queue_bytes_max = replicated_log.map_or(JOURNAL_BYTES_MAX, |it| it.journal_bytes_max);
-        let journal = (config.journal.as_ref())
-            .map(|journal| SharedJournal::new(journal, config.core_count(), queue_bytes_max));
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
             shard_capacity_bytes: config.shard_capacity_bytes(layout),
@@ -236,7 +242,7 @@ impl SharedNode {
             save_backlogs: SaveBacklogs::default(),
             backups: Box::default(),
             scripts,
-            journal: journal.map(Arc::new),
+            journal: journal(&config, replicated_log),
             replication: replicated_log.map(|it| Arc::new(SharedReplication::new(it, &config))),
             connections_numbered: replicated_log.map_or(0, |_| host.random() % FIRST_IDS).into(),
             logs_changes: replicated_log.is_some() || config.journal.is_some(),
@@ -283,7 +289,7 @@ impl SharedNode {
             drained_cores: AtomicU32::new(0),
             owes_goodbye: AtomicBool::new(false),
             ended: AtomicBool::new(false),
-            superseded_by: OnceLock::new(),
+            dismissal: OnceLock::new(),
         }
     }
 
@@ -727,15 +733,15 @@ impl SharedNode {
         self.connections_numbered.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Stops the node because another process at `by` has taken its place in the cluster.
-    pub fn superseded(&self, by: SocketAddr) {
-        let _ = self.superseded_by.set(by);
+    /// Stops the node, because its cluster manager has ended.
+    pub fn stop_for(&self, dismissal: Dismissal) {
+        let _ = self.dismissal.set(dismissal);
         self.stop();
     }
 
-    /// The address of the process that took this node's place, if that is why it stops.
-    pub fn superseded_by(&self) -> Option<SocketAddr> {
-        self.superseded_by.get().copied()
+    /// Why the cluster manager has stopped the node, if it has.
+    pub fn dismissal(&self) -> Option<Dismissal> {
+        self.dismissal.get().copied()
     }
 
     /// Notifies the control executor that all cores have stopped.
@@ -754,6 +760,12 @@ impl SharedNode {
         let since = Duration::from_millis(self.stopping_since_millis.load(Ordering::Relaxed));
         self.clock.uptime().saturating_sub(since)
     }
+}
+
+/// The queues of the write-ahead log, if the node has one.
+fn journal(config: &Config, replicated_log: Option<LogLimits>) -> Option<Arc<SharedJournal>> {
+    let bytes_max = replicated_log.map_or(JOURNAL_BYTES_MAX, |it| it.journal_bytes_max);
+    Some(Arc::new(SharedJournal::new(config.journal.as_ref()?, config.core_count(), bytes_max)))
 }
 
 /// The pages that all shards share, if they can.

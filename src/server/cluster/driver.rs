@@ -38,6 +38,7 @@ use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 use ringlane_config::ClusterConfig;
+use ringlane_core::node::Dismissal;
 use ringlane_core::node::condition::ConditionWatch;
 use ringlane_core::node::members;
 use ringlane_core::{NewLink, setup};
@@ -279,7 +280,8 @@ impl ClusterDriver {
                 let level = if warning { Level::Warn } else { Level::Info };
                 self.node.log(level, kind, source, format_args!("{text}"));
             }
-            ManagerEffect::Superseded { by } => self.node.superseded(by),
+            ManagerEffect::Superseded { by } => self.node.stop_for(Dismissal::Superseded(by)),
+            ManagerEffect::ClockSetBack => self.node.stop_for(Dismissal::ClockSetBack),
         }
     }
 

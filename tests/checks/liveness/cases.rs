@@ -114,3 +114,49 @@ fn an_idle_node_hardly_writes_to_its_disk() {
         assert_eq!(written_after(30, &mut simulation), settled);
     }
 }
+
+#[test]
+fn a_node_joins_soon_after_its_clock_has_been_corrected() {
+    let mut group = store(1);
+    group.simulation.crash(2);
+    group.simulation.start_ahead(2, 600, 5 * SECOND);
+    group.simulation.pass(4 * SECOND);
+    let awaits = group.simulation.node(2).state.members().unwrap().awaits.clone().unwrap();
+    assert!(awaits.contains("its clock is far off"), "{awaits}");
+    group.simulation.pass(SECOND + GAP_MAX);
+    assert!(group.simulation.is_healthy());
+}
+
+/// Four nodes of a sharded store with 200 keys, which replace a stopped member after eight seconds.
+fn four_with_keys() -> Cluster {
+    let mut shape = shape(4, 1, true);
+    shape.config.cluster.as_mut().unwrap().replace_after = 8 * SECOND;
+    let mut cluster = Cluster::form(1, shape);
+    cluster.call_all(0, (0..200).map(|key| format!("SET {key} x")));
+    cluster.settle();
+    cluster
+}
+
+#[test]
+fn a_graceful_restart_copies_nothing() {
+    let mut cluster = four_with_keys();
+    let items = cluster.items();
+    let copies = cluster.each(|it| it.full_copies);
+    cluster.simulation.inject(Fault::Restart, 3, 5 * SECOND);
+    assert_serves(&[0, 1, 2], 4, &mut cluster.simulation);
+    cluster.simulation.pass(2 * SECOND);
+    cluster.settle();
+    assert_eq!(cluster.each(|it| it.full_copies), [&copies[..3], &[0]].concat());
+    assert!(cluster.items()[3] >= items[3]);
+}
+
+#[test]
+fn a_stopped_node_that_does_not_return_is_replaced() {
+    let mut cluster = four_with_keys();
+    cluster.simulation.inject(Fault::Restart, 3, FOR_GOOD);
+    cluster.simulation.pass(6 * SECOND);
+    assert!(cluster.items().iter().all(|items| *items < 200));
+    assert!(!cluster.simulation.node(0).is_safe_to_stop());
+    cluster.simulation.pass(6 * SECOND);
+    assert_eq!(cluster.items(), [200; 3]);
+}

@@ -168,6 +168,7 @@ impl ClusterManager {
                 Obstacle::Missing(_)
                 | Obstacle::Discovering(_)
                 | Obstacle::TooFew { .. }
+                | Obstacle::Unreturned(_)
                 | Obstacle::JoinOnly
                 | Obstacle::Router,
             ),

@@ -225,6 +225,12 @@ impl ClusterManager {
         }
         self.clock_sync.origins.retain(|node, _| self.known.contains_key(node));
         let skew = self.offset_before_bootstrap();
+        let skew_max = self.settings.membership.clocks_differ_max.as_millis() as i64;
+        // Every node with a correct clock would refuse this one until its time had caught up.
+        if skew < -skew_max && self.roster().is_none() && self.standing == Standing::New {
+            self.ended = true;
+            return effects.push(ManagerEffect::ClockSetBack);
+        }
         if skew > DEAD_BAND_MILLIS {
             self.advance_clock(own.time.after(Duration::from_millis(skew.unsigned_abs())), effects);
         }

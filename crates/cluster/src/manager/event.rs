@@ -176,6 +176,9 @@ pub enum ManagerEffect {
         /// The address of the superseding process.
         by: SocketAddr,
     },
+    /// The system clock was set far back before this node had a cluster. Its own time cannot follow, so it
+    /// must end and start again.
+    ClockSetBack,
     /// This node has left the roster and others have copied what it held, or there is no other
     /// member.
     HandedOver,

@@ -104,6 +104,14 @@ impl Simulation {
         host.disk = host.disk.after_power_cut(&mut Chance(self.random.random()));
     }
 
+    /// Starts a node that is down with a system clock that is ahead for this long.
+    pub fn start_ahead(&mut self, at: usize, seconds: i64, length: Duration) {
+        self.hosts[at].millis_ahead += 1000 * seconds;
+        self.start(at);
+        self.hosts[at].millis_ahead -= 1000 * seconds;
+        self.inject(Fault::ClockStep(seconds), at, length);
+    }
+
     /// Erases the disk of a node that is down.
     pub fn wipe(&mut self, at: usize) {
         assert!(self.nodes[at].is_none(), "n{at} runs");

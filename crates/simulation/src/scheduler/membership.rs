@@ -270,6 +270,8 @@ impl Simulation {
                 self.hosts[at].is_drained = roster.is_some_and(|it| it.member(key(at)).is_none());
                 self.node(at).control().leaves_at.iter_mut().for_each(|at| *at = Duration::ZERO);
             }
+            // Its supervisor starts it again.
+            ManagerEffect::ClockSetBack => _ = self.inject(Fault::Restart, at, Duration::ZERO),
             other @ ManagerEffect::Superseded { .. } => panic!("n{at} does not expect {other:?}"),
         }
     }
