@@ -398,6 +398,9 @@ impl Replicator {
             return cores.shared.has_ended.store(host.is_stopping(), SeqCst);
         }
         let time = self.log_time(cores.shared.log_time(), now);
+        if self.grouping == Grouping::ByRing && self.work.groups.are_all_awake() {
+            cores.shared.has_late_group.store(self.work.groups.is_any_late(self.me, time), SeqCst);
+        }
         if time != cores.shared.log_time() {
             cores.shared.set_log_time(time);
         }
@@ -450,6 +453,7 @@ impl Replicator {
     ///
     /// A group that is [left behind](Groups::count_left_behind) is passed over, or no key could expire. If a missed
     /// entry later extends the TTL of a collection that has expired meanwhile, the replica copies that group.
+    /// It could not notice that a field is gone, so no fields are swept while a group [is late](Groups::is_any_late).
     fn log_time(&self, last: Instant, now: Instant) -> Instant {
         let holds_time = |group: &&Group| {
             group.is_followed_on(self.me) && group.left_behind_for < LEFT_BEHIND_HEARTBEATS

@@ -416,8 +416,12 @@ pub struct SharedReplication {
     pub holders: AtomicU32,
     /// The time of the log, in milliseconds, at which a follower applies it.
     log_millis: AtomicU64,
+    /// Whether a group of a sharded store may still get entries from before that time.
+    pub has_late_group: AtomicBool,
     /// Waits for the replicator to start.
     restored: Mutex<Restored>,
+    /// Waits for the cluster manager to start.
+    loaded: Mutex<Option<Loaded>>,
     /// A replay of the journal may not restore the keys, until the next snapshot replaces its
     /// beginning. Its checkpoints name no position meanwhile.
     pub needs_snapshot: AtomicBool,
@@ -479,6 +483,8 @@ impl SharedReplication {
             last_part: AtomicU64::new(0),
             holders: AtomicU32::new(0),
             log_millis: AtomicU64::new(0),
+            loaded: Mutex::default(),
+            has_late_group: AtomicBool::new(true),
             restored: Mutex::default(),
             needs_snapshot: AtomicBool::new(false),
             has_long_log: AtomicBool::new(false),

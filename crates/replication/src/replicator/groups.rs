@@ -16,6 +16,7 @@ use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::roster::{GroupTerm, Roster};
 use ringlane_cluster_types::term::NodeId;
 use ringlane_ring::{ArcIndex, Arcs, Point};
+use ringlane_types::time::Instant;
 
 /// All groups, as one node knows them.
 pub(crate) struct Groups {
@@ -126,6 +127,12 @@ impl Groups {
             };
             group.last_time = group.store().time();
         }
+    }
+
+    /// Whether any group may still get entries from before `time`.
+    pub(crate) fn is_any_late(&self, me: NodeId, time: Instant) -> bool {
+        let mut followed = self.iter().filter(|group| group.is_followed_on(me));
+        followed.any(|group| group.store().time() < time || !group.was_readable)
     }
 
     /// Lets the groups without work sleep. An only group never does.

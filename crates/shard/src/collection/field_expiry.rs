@@ -124,6 +124,12 @@ impl Shard {
         })
     }
 
+    /// Keeps the expired fields of hashes for a while from `now`. A late entry of the log may change their TTL.
+    pub fn spare_fields(&mut self, now: Instant) {
+        let until = &mut self.collections.replication.spares_fields_until;
+        *until = now.after(REPLICA_DELAY).max(*until);
+    }
+
     fn walk_for_deadlines(&mut self, cursor: u64, now: Instant) {
         let mut timed = Vec::new();
         self.expiry.cursor = self.items.scan_buckets(cursor, WALKED_ITEMS, |place| {

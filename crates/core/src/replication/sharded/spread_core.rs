@@ -246,7 +246,11 @@ fn coordinator(engine: &mut Engine) -> &mut Coordinator {
 /// Applies the state of the log to an engine.
 pub(crate) fn instruct(engine: &mut Engine, shared: &SharedReplication) {
     engine.heed_journal(false, shared.holders.load(SeqCst) > 0);
-    engine.set_log_time(Some(shared.log_time()));
+    let time = shared.log_time();
+    engine.set_log_time(Some(time));
+    if shared.has_late_group.load(SeqCst) {
+        engine.shard_mut().spare_fields(time);
+    }
     engine.shard_mut().log_for_replicas();
 }
 
