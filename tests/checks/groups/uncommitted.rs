@@ -74,3 +74,22 @@ fn only_the_node_that_takes_an_announced_write_back_disconnects_its_subscribers(
     assert_eq!(cluster.call(0, "EXISTS key"), Number(1));
     assert_eq!(counts(&cluster), [None, Some(0)]);
 }
+
+#[test]
+fn a_node_that_has_copied_its_keys_disconnects_the_subscribers_that_have_missed_events() {
+    let mut shape = Cluster::shape(3, 1);
+    shape.config.notifications.keyspace_events = "EA".parse().unwrap();
+    shape.config.cluster.as_mut().unwrap().rebalance_bytes_per_second = 1 << 20;
+    let mut cluster = super::cases::form(shape);
+    cluster.call_all(0, (0..300).map(|key| format!("SETRANGE {key} 25000 x")));
+    cluster.crash_and_start(2);
+    cluster.simulation.pass(2 * SECOND);
+    let mut subscribers = [0, 2].map(|node| cluster.send(node, &["SUBSCRIBE __keyevent@0__:del"]));
+    cluster.simulation.pass(SECOND / 100);
+    cluster.expect_all(0, "DEL #", 1);
+    cluster.settle();
+    let mut count = |at: usize| subscribers[at].receive(&cluster.simulation).map(|it| it.len());
+    // The first call returns what has arrived before the end of the connection.
+    assert_eq!(count(0), Some(1 + super::cases::KEYS));
+    assert_eq!(count(1).and_then(|_| count(1)), None);
+}

@@ -295,7 +295,10 @@ impl Applier {
         if let Change::Remove(keys) = change {
             self.awaited_keys = keys_of(keys).map(KeyBuf::from).collect();
         }
-        self.is_copying &= progress.data.is_none();
+        if self.is_copying && progress.data.is_some() {
+            self.is_copying = false;
+            self.orders.push((REPLICATOR_CORE, Order::CopyEnded));
+        }
         Ok(())
     }
 
