@@ -319,6 +319,7 @@ impl ClusterManager {
             ManagerEvent::Released { core, epoch } => {
                 self.departures.released.insert(core, epoch);
             }
+            ManagerEvent::WillReturn => self.announce_return(effects),
             ManagerEvent::Leave => self.leave(now, effects),
             ManagerEvent::Drained(core) => self.on_drained(core, now, effects),
             ManagerEvent::Migrated { core, stamp, stage } => {
@@ -412,6 +413,7 @@ impl ClusterManager {
         self.report_migration(now, effects);
         self.announce_sweep(now, effects);
         self.announce_departures(effects);
+        self.review_awaited(now, effects);
     }
 
     fn own_entry(&self) -> RosterMember {
@@ -579,7 +581,7 @@ impl ClusterManager {
             }
             NodeMessage::Clock { time, system } => self.clock_received(from, time, system, effects),
             NodeMessage::SystemClock(system) => self.system_clock_received(from, system),
-            NodeMessage::Leave(message) => self.leave_message(from, message, effects),
+            NodeMessage::Leave(message) => self.leave_message(from, message, now, effects),
             NodeMessage::Migration {
                 stamp,
                 message: crate::message::MigrationMessage::Reached(stage),

@@ -75,6 +75,8 @@ pub enum ManagerNotice {
         /// No quorum of nodes stays, as when the whole cluster is restarted.
         is_cluster_stopping: bool,
     },
+    /// The stopped member that is expected back with its data, if any. Its groups copy nothing meanwhile.
+    Awaited(Option<NodeKey>),
     /// Range transfers no longer wait for this node.
     Forgotten(ForgottenNode),
     /// The recovery metadata to save with the node's data.

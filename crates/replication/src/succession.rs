@@ -75,6 +75,8 @@ pub struct Succession {
     full: BTreeSet<NodeId>,
     /// The nodes of the term that an operator has declared lost.
     forgotten: BTreeSet<NodeId>,
+    /// The stopped node that is expected back with its data.
+    awaited: Option<NodeId>,
     /// The last leader to miss more than half of the allowed heartbeats, until its next frame.
     hung: Option<NodeId>,
     /// The heartbeats for which a member that has left the roster may yet turn out to be restarting.
@@ -146,6 +148,7 @@ impl Succession {
             excluded: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             full: BTreeSet::new(),
+            awaited: None,
             hung: None,
             return_heartbeats: 0,
             is_leaving: false,
@@ -271,6 +274,7 @@ impl Succession {
             ManagerNotice::Forgotten(it) if !self.alive.contains_key(&it.node.into()) => {
                 self.forgotten.insert(it.node.into());
             }
+            ManagerNotice::Awaited(node) => self.awaited = node.map(NodeId::from),
             ManagerNotice::Leaving { .. } => self.is_leaving = true,
             ManagerNotice::Restarted { boot, .. } => {
                 let new = Self::new(self.me.into(), boot, self.replication, self.grouping);
@@ -551,6 +555,9 @@ impl Succession {
 
     /// The next reachable node that the ring names, and that is no member yet.
     fn newcomer(&self, term: &Term) -> Option<NodeId> {
+        if self.awaits_return() {
+            return None;
+        }
         let mut missing = self.wanted_members();
         missing
             .retain(|it| !term.members.nodes().contains(it) && self.reachable_boot(*it).is_some());
@@ -606,7 +613,20 @@ impl Succession {
     /// Whether a `node` that is not on the roster keeps its place in one of several groups. As a learner, it might not get its memory back.
     fn may_be_restarting(&self, node: NodeId) -> bool {
         self.grouping == Grouping::ByRing
-            && (self.return_heartbeats > 0 || self.alive.contains_key(&node))
+            && (self.return_heartbeats > 0
+                || self.alive.contains_key(&node)
+                || self.awaits_return())
+    }
+
+    /// Whether the group keeps the place of a stopped member, as it does that of a dead one. The others must
+    /// be there, and have the quorums.
+    fn awaits_return(&self) -> bool {
+        let is_there =
+            |node: &NodeId| Some(*node) == self.awaited || self.reachable_boot(*node).is_some();
+        self.awaited.is_some_and(|node| self.members().contains(&node))
+            && self.has_full_ring()
+            && self.members().iter().all(is_there)
+            && !self.detains_members()
     }
 
     fn as_follower(&mut self, roster: &Roster, current: &GroupTerm, now: Instant) -> Option<Term> {

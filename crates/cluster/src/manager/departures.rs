@@ -35,6 +35,17 @@ pub(super) struct Departures {
     pub forgetting: BTreeMap<NodeKey, Boot>,
     /// Forgotten nodes, until all members have copied their ranges.
     forgotten: BTreeMap<NodeKey, ForgottenNode>,
+    /// The stopped member whose groups keep its place.
+    awaited: Option<Awaited>,
+}
+
+#[derive(Debug)]
+struct Awaited {
+    node: NodeKey,
+    boot: Boot,
+    until: Instant,
+    /// The number of the other members.
+    others: usize,
 }
 
 impl ClusterManager {
@@ -44,6 +55,29 @@ impl ClusterManager {
             self.departures.drain_until = now.after(DRAIN_MAX);
         }
         self.round(now, effects);
+    }
+
+    /// Asks the other members of a sharded store not to replace this node before `--replace-after`, if it keeps its data.
+    pub(super) fn announce_return(&mut self, effects: &mut Vec<ManagerEffect>) {
+        if self.settings.keeps_data && self.roster().is_some_and(|roster| roster.spreads_log()) {
+            let message = LeaveMessage::WillReturn(self.identity().boot);
+            self.send_to_all(&NodeMessage::Leave(message), effects);
+        }
+    }
+
+    /// Stops waiting for a stopped member when its time is up, or the members change again, as by its return.
+    pub(super) fn review_awaited(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        let roster = self.consensus.roster();
+        let is_awaited = |it: &Awaited| {
+            let is_unchanged = |roster: &std::sync::Arc<Roster>| {
+                let count = roster.members().len() - usize::from(roster.has(it.node, it.boot));
+                count == it.others
+            };
+            now < it.until && roster.is_some_and(is_unchanged)
+        };
+        if self.departures.awaited.take_if(|it| !is_awaited(it)).is_some() {
+            effects.push(ManagerEffect::Notice(ManagerNotice::Awaited(None)));
+        }
     }
 
     /// Records that a core has finished its writes. After the last one, the node leaves the roster.
@@ -148,11 +182,19 @@ impl ClusterManager {
         &mut self,
         from: NodeKey,
         message: LeaveMessage<'_>,
+        now: Instant,
         effects: &mut Vec<ManagerEffect>,
     ) {
         let Some(roster) = self.roster().filter(|it| it.member(from).is_some()) else { return };
         match message {
             LeaveMessage::Stopping(boot) => drop(self.departures.stopping.insert(from, boot)),
+            LeaveMessage::WillReturn(boot) if self.departures.awaited.is_none() => {
+                let Some(patience) = self.settings.replace_after else { return };
+                let others = roster.members().len() - 1;
+                let until = now.after(patience);
+                self.departures.awaited = Some(Awaited { node: from, boot, until, others });
+                effects.push(ManagerEffect::Notice(ManagerNotice::Awaited(Some(from))));
+            }
             LeaveMessage::Forgotten(forgotten) if forgotten.epoch <= roster.epoch => {
                 self.record_forgotten(forgotten, effects);
             }

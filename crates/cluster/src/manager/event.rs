@@ -106,6 +106,8 @@ pub enum ManagerEvent<'b> {
     /// An operator requests the immediate removal of this dead node from the roster; see
     /// `ClusterManager::forgettable`.
     Forget(NodeKey),
+    /// This node is about to [leave](Self::Leave) without being drained, so it will probably start again.
+    WillReturn,
     /// Leave the roster. [`ManagerEffect::HandedOver`] follows when others have copied this node's
     /// data.
     Leave,

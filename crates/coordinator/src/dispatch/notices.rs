@@ -79,8 +79,10 @@ impl Coordinator {
             ManagerNotice::FreshnessWatermark(recovery_metadata) => {
                 self.replica.set_recovery_metadata(recovery_metadata)
             }
+            ManagerNotice::Awaited(_) => {}
             ManagerNotice::Migration(stage) => self.on_migration_stage(stage, turn.now),
             ManagerNotice::Flushed(flushed) => self.flush(&flushed, turn),
+            ManagerNotice::DelayedFlushes(flushes) => self.delayed_flushes.learn(&flushes),
             ManagerNotice::Restarted { boot, kept } => self.restart(boot, kept.as_deref(), turn),
         }
     }

@@ -84,7 +84,7 @@ impl Succession {
 
     /// Whether the ring has N nodes. With fewer, one is probably restarting, and any regrouping would
     /// make it copy its keys.
-    fn has_full_ring(&self) -> bool {
+    pub(super) fn has_full_ring(&self) -> bool {
         self.parts
             .first()
             .is_some_and(|it| it.nodes.len() == usize::from(self.replication.replicas()))
@@ -94,7 +94,8 @@ impl Succession {
     /// owner stay together until the ring `is_steady`, and all members follow the log.
     pub fn split(&self, replica: &Replica, is_steady: bool) -> Option<Vec<GroupTerm>> {
         let group = self.group().filter(|_| self.parts.len() > 1 && replica.is_serving())?;
-        let is_due = self.needs_split() || is_steady && self.is_in_place(replica);
+        let is_due =
+            self.needs_split() && !self.awaits_return() || is_steady && self.is_in_place(replica);
         is_due.then(|| split_group(group, self.parts.iter().map(|part| part.arcs.clone())))
     }
 

@@ -57,7 +57,7 @@ impl Simulation {
     /// the node is down, would crash while it leaves, or cannot be stopped.
     pub fn inject(&mut self, fault: Fault, at: usize, length: Duration) -> bool {
         if self.nodes[at].as_ref().is_none_or(|node| fault == Fault::Crash && node.is_leaving())
-            || fault == Fault::Restart && !self.stop(at)
+            || fault == Fault::Restart && !self.stop(at, true)
         {
             return false;
         }

@@ -15,7 +15,7 @@ use ringlane_core::NewLink;
 use ringlane_core::core_message::{CoreCommand, CoreEvent};
 use ringlane_core::node::members;
 
-use super::Simulation;
+use super::{Fault, Simulation};
 use crate::control::Control;
 use crate::node::SimNode;
 use crate::shape::address;
@@ -37,10 +37,10 @@ fn key(node: usize) -> NodeKey {
 }
 
 impl Simulation {
-    /// Has a member hand its items to the other nodes and stop, as on `SIGTERM`. Returns false,
+    /// Has a member hand its items to the other nodes and stop, as a drain does. Returns false,
     /// without an effect, if the node is not a running member.
     pub fn leave(&mut self, at: usize) -> bool {
-        let leaves = self.stop(at);
+        let leaves = self.stop(at, false);
         self.member_count -= usize::from(leaves);
         leaves
     }
@@ -57,8 +57,8 @@ impl Simulation {
         }
     }
 
-    /// Like [`Self::leave`], for a node that will return.
-    pub(super) fn stop(&mut self, at: usize) -> bool {
+    /// Like [`Self::leave`], also for a node that `will_return`.
+    pub(super) fn stop(&mut self, at: usize, will_return: bool) -> bool {
         let runs = |node: &SimNode| !node.is_leaving() && node.paused_until <= self.net.now();
         if self.shape.is_router(at) || !self.nodes[at].as_ref().is_some_and(runs) {
             return false;
@@ -66,6 +66,10 @@ impl Simulation {
         self.trace(|| format!("n{at} leaves"));
         let cluster = self.shape.config.cluster.as_ref().expect("only a cluster has members");
         self.node(at).control().leaves_at = Some(self.net.now() + cluster.leave_timeout);
+        if will_return {
+            self.node(at).state.leave();
+            self.manage(at, ManagerEvent::WillReturn);
+        }
         self.manage(at, ManagerEvent::Leave);
         true
     }

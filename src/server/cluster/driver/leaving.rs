@@ -56,6 +56,9 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     let begun = Instant::now();
     let mut limited_since = begun;
     wait_for_provisional_writes(&driver, limit).await;
+    if !driver.node.is_draining() {
+        driver.event(ManagerEvent::WillReturn);
+    }
     driver.event(ManagerEvent::Leave);
     let (mut now, mut report_at) = (before, REPORT_EVERY);
     let is_over = || driver.handed_over.get() || driver.node.is_hurried();

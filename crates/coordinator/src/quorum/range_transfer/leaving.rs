@@ -146,9 +146,9 @@ impl RangeTransfers {
                     shared.timers.bring_forward(Timer::Leaving, turn.now);
                 }
             }
-            LeaveMessage::Stopping(_) | LeaveMessage::Forgotten(_) => {
-                shared.counters.malformed += 1
-            }
+            LeaveMessage::Stopping(_)
+            | LeaveMessage::Forgotten(_)
+            | LeaveMessage::WillReturn(_) => shared.counters.malformed += 1,
         }
     }
 }
