@@ -90,7 +90,7 @@ impl Check for Forwarding {
             shape = shape.with_small_log();
         }
         let expected = converse(&mut Group::form(setup.seed, alone).simulation, steps, report);
-        let mut group = Group::form(setup.seed, shape);
+        let mut group = Group { simulation: crate::past::form(setup.seed, shape) };
         group.promote(1);
         let found = converse(&mut group.simulation, steps, report);
         report.subject = format!("{:?}", setup.protocol);

@@ -131,9 +131,12 @@ impl Check for Changes {
         let shape = Cluster::shape(setup.nodes, setup.cores).with_disk();
         let shape =
             if setup.has_small_limits { shape.with_small_log().with_groups() } else { shape };
-        let form =
-            if *self == Self::Migrations { Cluster::form_unfinalized } else { Cluster::form };
-        let (mut cluster, mut lists) = (form(setup.seed, shape), Lists([List::default(); KEYS]));
+        let mut cluster = match self {
+            Self::Migrations => Cluster::form_unfinalized(setup.seed, shape),
+            _ => Cluster { simulation: crate::past::form(setup.seed, shape) },
+        };
+        cluster.settle();
+        let mut lists = Lists([List::default(); KEYS]);
         for (number, step) in steps.iter().enumerate() {
             match *step {
                 Step::Push(first) => lists.push(first, number, &mut cluster, report),

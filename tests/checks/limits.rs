@@ -22,7 +22,7 @@ use ringlane_simulation::{Fault, Shape, SimNode, Simulation};
 use ringlane_types::command::{Access, Keys};
 
 use crate::commands::{Command, KeyType, Vocabulary, pick};
-use crate::explore::{Case, Check, Random, Report, explore, tracer};
+use crate::explore::{Case, Check, Random, Report, explore};
 use ballast::Ballast;
 use comparison::{Comparison, Form};
 
@@ -167,7 +167,7 @@ impl Check for Limits {
 
     fn run(&self, setup: &Setup, steps: &[Step], report: &mut Report) {
         let shape = self.shape(setup.eviction);
-        let mut subject = Simulation::form(setup.seed, shape, tracer()).unwrap();
+        let mut subject = crate::past::form(setup.seed, shape);
         let node = subject.leaders().pop().unwrap_or(0);
         for core in 0..subject.shape.cores() {
             subject.node(node).core_mut(core).engine_mut().shard_mut().limit_undo(UNDO_BYTES);

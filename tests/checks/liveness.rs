@@ -11,9 +11,8 @@ use ringlane_harness::cpu;
 use ringlane_simulation::{Fault, Shape, Simulation};
 
 use crate::commands::pick;
-use crate::explore::{Case, Check, Random, Report, explore, tracer};
+use crate::explore::{Case, Check, Random, Report, explore};
 
-use crate::groups::cluster::Cluster;
 use clients::Clients;
 
 mod cases;
@@ -33,8 +32,6 @@ struct Setup {
     seed: u64,
     cores: usize,
     has_groups: bool,
-    /// Whether a cluster with groups has got them by `cluster finalize`.
-    is_upgraded: bool,
     fault: Fault,
     /// The faulty node, counted from a leader on.
     victim: usize,
@@ -110,7 +107,6 @@ impl Check for Liveness {
         ];
         let setup = Setup {
             seed: random.random(),
-            is_upgraded: random.random(),
             cores: random.random_range(1..=2),
             has_groups: number as usize / faults.len() % 2 == 1,
             fault: faults[number as usize % faults.len()],
@@ -136,13 +132,7 @@ impl Check for Liveness {
         let set_up = if setup.has_groups { "groups" } else { "store" };
         report.subject = format!("{}/{set_up}", kind.split('(').next().unwrap());
         let shape = shape(3, setup.cores, setup.has_groups);
-        let mut simulation = if setup.has_groups && setup.is_upgraded {
-            let mut cluster = Cluster::form_unfinalized(setup.seed, shape);
-            cluster.finalize();
-            cluster.simulation
-        } else {
-            Simulation::form(setup.seed, shape, tracer()).unwrap()
-        };
+        let mut simulation = crate::past::form(setup.seed, shape);
         if let Err(error) = steps.iter().try_for_each(|step| step.take(&mut simulation)) {
             return report.fail("the cluster does not recover from its past", error);
         }

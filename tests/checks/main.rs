@@ -18,6 +18,7 @@ mod groups;
 mod known_failures;
 mod limits;
 mod liveness;
+mod past;
 mod places;
 #[cfg(feature = "server")]
 mod recovery;

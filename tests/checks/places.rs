@@ -12,7 +12,7 @@ use ringlane_simulation::{Connection, Shape, Simulation};
 use ringlane_types::command::Keys;
 
 use crate::commands::{Command, KeyType, Vocabulary, Words, error_of, words};
-use crate::explore::{Case, Check, Random, Report, explore, tracer};
+use crate::explore::{Case, Check, Random, Report, explore};
 
 /// The number of cases that together cover the command table once.
 const PARTS: u64 = 8;
@@ -58,7 +58,7 @@ impl Deployment {
             Self::Router => Shape { routers: 1, ..Shape::new(3, 2) },
             Self::Follower => Shape::new(3, 2).with_replicated_log(),
         };
-        let mut simulation = Simulation::form(seed, shape, tracer())?;
+        let mut simulation = crate::past::form(seed, shape);
         simulation.node(0).state.set_thread_count(if self == Self::OneThread { 1 } else { 2 });
         if self == Self::Follower {
             simulation.promote(1);

@@ -102,7 +102,7 @@ impl Check for Replicas {
         let shape = if setup.has_disk { shape.with_disk() } else { shape };
         let shape = if setup.has_small_limits { shape.with_small_log() } else { shape };
         let shape = if self.has_groups { shape.with_groups() } else { shape };
-        let mut group = Group::form(setup.seed, shape);
+        let mut group = Group { simulation: crate::past::form(setup.seed, shape) };
         let mut clients: [Option<Connection>; CLIENTS] = Default::default();
         let mut readers = Vec::new();
         for (step, client) in steps.iter().zip((0..CLIENTS).cycle()) {

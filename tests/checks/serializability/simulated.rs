@@ -12,7 +12,7 @@ use super::anomalies::may_follow_from_early_read;
 use super::plan::{Deed, Disturbance, Planner, Step};
 use super::player::{Player, Target};
 use crate::commands::pick;
-use crate::explore::{Case, Check, Random, Report, tracer};
+use crate::explore::{Case, Check, Random, Report};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Simulated {
@@ -199,7 +199,7 @@ impl Check for Simulated {
         if self.has_log() && setup.seed.is_multiple_of(3) && !setup.needs_fsync() {
             shape.config.journal.iter_mut().for_each(|it| it.fsync = Fsync::EverySecond);
         }
-        let mut simulation = Simulation::form(setup.seed, shape, tracer()).unwrap();
+        let mut simulation = crate::past::form(setup.seed, shape);
         if simulation.shape.has_leader() {
             // It leads if the ring has made it a member.
             simulation.promote(0);
