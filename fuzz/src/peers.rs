@@ -208,10 +208,10 @@ impl Core {
                 1 => {
                     let databases = Databases::from_bits(choices.number() as u16);
                     let version = Version::at(self.now);
-                    self.engine.flush_everywhere_at(databases, self.now, version, self.now);
+                    self.engine.flush_everywhere(databases, version, self.now);
                 }
                 2 => {
-                    self.engine.due_flush(self.now, &mut self.links);
+                    self.engine.announce_flushes(self.now, &mut self.links);
                 }
                 _ => drop(self.engine.shard_mut().maintain(self.now, 8)),
             },

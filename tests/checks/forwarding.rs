@@ -151,7 +151,7 @@ fn without_id(mut replies: Vec<u8>) -> Vec<u8> {
 }
 
 /// Lets `time` pass, unless the server closes the connection. False if it has.
-fn receive(
+pub fn receive(
     simulation: &mut Simulation,
     socket: &OwnedFd,
     time: Duration,

@@ -5,6 +5,7 @@
 
 mod cases;
 pub mod cluster;
+mod delayed_flushes;
 mod leaderless;
 mod messages;
 mod migration;

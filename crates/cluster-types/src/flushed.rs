@@ -4,8 +4,11 @@
 //! version per database therefore summarises all flushes. Two nodes merge their state by taking the
 //! newer version for each database, so the order in which they learn of flushes does not matter.
 
+use std::collections::BTreeMap;
+
 use crate::version::Version;
 use ringlane_types::key::{Database, Databases};
+use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// Everything up to these versions is flushed.
@@ -72,6 +75,81 @@ impl Flushed {
             flushed.add(&Self::of(databases, Version(reader.u64()?)));
         }
         Ok(flushed)
+    }
+}
+
+/// The flushes with a delay that have not taken effect. For each database, the one that was issued last counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DelayedFlushes(BTreeMap<Database, DelayedFlush>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct DelayedFlush {
+    issued: Version,
+    due: Instant,
+}
+
+impl DelayedFlushes {
+    /// A flush of `databases` that was `issued` at this version.
+    pub fn of(databases: Databases, issued: Version, due: Instant) -> Self {
+        Self(databases.iter().map(|database| (database, DelayedFlush { issued, due })).collect())
+    }
+
+    /// When the first of them is due.
+    #[inline]
+    pub fn next_due(&self) -> Option<Instant> {
+        self.0.values().map(|flush| flush.due).min()
+    }
+
+    /// Merges the flushes of `other`. Returns the databases for which it has a later one.
+    pub fn add(&mut self, other: &Self) -> Databases {
+        let mut replaced = Databases::NONE;
+        for (database, flush) in &other.0 {
+            if self.0.get(database).is_none_or(|known| known.issued < flush.issued) {
+                self.0.insert(*database, *flush);
+                replaced = replaced.with(*database);
+            }
+        }
+        replaced
+    }
+
+    /// Drops those that a later flush has replaced, and those that have taken effect.
+    pub fn drop_covered(&mut self, flushed: &Flushed) {
+        self.0.retain(|database, flush| flushed.upto(*database) < flush.issued);
+    }
+
+    /// Takes the flushes of `databases` that are due. Each covers all versions before its time.
+    pub fn take_due(&mut self, databases: Databases, now: Instant) -> Flushed {
+        let mut flushed = Flushed::NOTHING;
+        let is_due =
+            |it: &Database, flush: &mut DelayedFlush| databases.contains(*it) && flush.due <= now;
+        for (database, flush) in self.0.extract_if(.., is_due) {
+            let before_due = Version(Version::at(flush.due).0.saturating_sub(1));
+            flushed.0[database.index()] = flush.issued.max(before_due);
+        }
+        flushed
+    }
+
+    /// Encodes them up to the end of a message, each as `database u8 | issued u64 | due u64`.
+    pub fn write(&self, out: &mut impl Writer) {
+        for (database, flush) in &self.0 {
+            out.put_u8(database.number());
+            out.put_u64(flush.issued.0);
+            out.put_u64(flush.due.as_millis());
+        }
+    }
+
+    /// Decodes the rest of a message.
+    pub fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let mut flushes = BTreeMap::new();
+        while reader.left() > 0 {
+            let database = Database::new(reader.u8()?).ok_or(CodecError::Unknown)?;
+            let issued = Version(reader.u64()?);
+            flushes.insert(
+                database,
+                DelayedFlush { issued, due: Instant::from_millis(reader.u64()?) },
+            );
+        }
+        Ok(Self(flushes))
     }
 }
 

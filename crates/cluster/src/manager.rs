@@ -24,7 +24,7 @@ use super::roster_consensus::{
     ConsensusEffect, ConsensusEvent, ConsensusMessage, RosterConsensus, Situation,
 };
 use super::view::View;
-use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::flushed::{DelayedFlushes, Flushed};
 use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
 use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::node_usage::NodeUsage;
@@ -39,6 +39,7 @@ mod clock_sync;
 mod cluster_id;
 mod departures;
 mod event;
+mod flushes;
 mod freshness;
 mod full_restart;
 mod health_checks;
@@ -146,6 +147,9 @@ pub struct ClusterManager {
     majority_since: Instant,
     majority: majority::Majority,
     flushed: Flushed,
+    delayed_flushes: DelayedFlushes,
+    /// Those of the loaded data, with its lineage, until this node has a roster.
+    loaded_flushes: Option<(u64, DelayedFlushes)>,
     clock_sync: clock_sync::ClockSync,
     round_at: Instant,
     request_chain_at: Instant,
@@ -210,6 +214,8 @@ impl ClusterManager {
             majority_since: Instant::default(),
             majority: <_>::default(),
             flushed: Flushed::NOTHING,
+            delayed_flushes: DelayedFlushes::default(),
+            loaded_flushes: None,
             clock_sync: clock_sync::ClockSync::default(),
             round_at: Instant::default(),
             request_chain_at: Instant::default(),
@@ -292,6 +298,10 @@ impl ClusterManager {
             ManagerEvent::Flush(flushed) => {
                 self.flush(&flushed, effects);
                 self.send_status(effects);
+            }
+            ManagerEvent::DelayFlushes(flushes) => {
+                self.delay_flushes(flushes, effects);
+                self.send_delayed_flushes(effects);
             }
             ManagerEvent::SetWeight(weight) => {
                 self.settings.weight = weight;
@@ -409,6 +419,7 @@ impl ClusterManager {
             }
         }
         self.send_status(effects);
+        self.send_delayed_flushes(effects);
         self.announce_rebalanced(effects);
         self.report_migration(now, effects);
         self.announce_sweep(now, effects);
@@ -488,24 +499,6 @@ impl ClusterManager {
         known.is_some_and(|known| known.alive && known.identity.boot == member.boot)
     }
 
-    fn flush(&mut self, flushed: &Flushed, effects: &mut Vec<ManagerEffect>) {
-        if self.flushed.add(flushed) {
-            effects.push(ManagerEffect::Notice(ManagerNotice::Flushed(*flushed)));
-        }
-    }
-
-    /// Ignores a flush from the future. It is repeated every second, so it is not lost.
-    fn flush_reported(
-        &mut self,
-        flushed: &Flushed,
-        now: Instant,
-        effects: &mut Vec<ManagerEffect>,
-    ) {
-        if !flushed.newest().is_beyond(self.settings.membership.clocks_differ_max, now) {
-            self.flush(flushed, effects);
-        }
-    }
-
     fn messages(
         &mut self,
         from: NodeKey,
@@ -574,7 +567,8 @@ impl ClusterManager {
                 self.bootstrap_cluster(now, effects);
             }
             NodeMessage::Brings(brought) => self.record_received(from, brought.0, brought.1),
-            NodeMessage::Complete { met } => self.on_vouched(from, met, now),
+            NodeMessage::LoadedLog(report) => self.on_loaded_log(from, report, now),
+            NodeMessage::DelayedFlushes(flushes) => self.delay_flushes(&flushes, effects),
             NodeMessage::Horizon { lineage, before, gap } => {
                 self.gap_reported(lineage, gap, now, effects);
                 self.horizon_reported(lineage, before, now, effects)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::message::ForgottenNode;
 use super::view::View;
-use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::flushed::{DelayedFlushes, Flushed};
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_types::time::Instant;
@@ -83,6 +83,8 @@ pub enum ManagerNotice {
     FreshnessWatermark(Arc<RecoveryMetadata>),
     /// Everything up to these versions is flushed.
     Flushed(Flushed),
+    /// The leaders of a sharded store are to execute these flushes when they are due.
+    DelayedFlushes(DelayedFlushes),
     /// This node begins a new boot without membership, because another history of the cluster wins.
     Restarted {
         /// The new boot.

@@ -15,6 +15,7 @@ use ringlane_types::request::{Consistency, Operation as Command, Request};
 use ringlane_types::time::Instant;
 
 pub(crate) mod backing;
+pub(crate) mod delayed_flushes;
 pub(crate) mod flushing;
 pub(crate) mod listers;
 pub(crate) mod queries;

@@ -43,6 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrayvec::ArrayVec;
+use commands::delayed_flushes::FlushSchedule;
 use commands::flushing::Barriers;
 use legacy::OptionalLegacy;
 use local_replica::LocalReplica;
@@ -245,6 +246,7 @@ pub struct Coordinator {
     replica_selector: ReplicaSelector,
     read_cache: ReadCache,
     barriers: Barriers,
+    delayed_flushes: FlushSchedule,
     queries: commands::queries::Queries,
     chains: groups::chains::Chains,
     count_requests: Vec<CountRequest>,
@@ -307,6 +309,7 @@ impl Coordinator {
             replica_selector: ReplicaSelector::new(me, hasher()),
             read_cache: ReadCache::new(&settings),
             barriers: Barriers::default(),
+            delayed_flushes: FlushSchedule::default(),
             queries: commands::queries::Queries::default(),
             chains: groups::chains::Chains::new(hasher()),
             count_requests: Vec::new(),

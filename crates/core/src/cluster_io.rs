@@ -142,6 +142,8 @@ impl CoreCluster {
         if has_new_members {
             engine.keep_recovery_metadata();
         }
+        // Before the requests of this turn, whose versions are later.
+        engine.flush_if_due(now, || cx.node.clock.uptime());
         any
     }
 
@@ -150,7 +152,7 @@ impl CoreCluster {
     pub(crate) fn tick(&mut self, cx: &mut CoreContext<'_>, mesh: &mut Mesh) -> bool {
         let is_due = cx.engine.next_deadline().is_some_and(|at| at <= cx.now);
         if is_due {
-            if let Some(flushed) = cx.engine.due_flush(cx.now, &mut self.links) {
+            if let Some(flushed) = cx.engine.announce_flushes(cx.now, &mut self.links) {
                 report(CoreEvent::Flush(flushed), mesh);
             }
             cx.engine

@@ -283,7 +283,7 @@ impl NodeCommands {
             }
         }
         command.waiting -= 1;
-        if command.waiting == 0 && !self.continue_flush(cx.engine, cx.now, number, mesh) {
+        if command.waiting == 0 && !self.continue_flush(cx, number, mesh) {
             let command = self.pending.remove(number as usize);
             let has_collected = command.kind.collects_statistics();
             complete_command(cx, command, mesh);

@@ -125,8 +125,9 @@ pub fn manager(node: &SharedNode, advertised: SocketAddr) -> ClusterManager {
     };
     let identity = Identity::new(&config.node_id, node.boot, advertised, advertised);
     let mut manager = ClusterManager::new(identity, settings, node.host.random());
-    if node.running_log().is_some_and(|log| log.status().has_started_complete) {
-        manager.set_complete();
+    if let Some(loaded) = node.running_log().and_then(|log| log.take_loaded()) {
+        manager.set_loaded_log(loaded.terms, loaded.is_complete);
+        manager.load_delayed_flushes(loaded.lineage, loaded.delayed_flushes);
     }
     manager
 }

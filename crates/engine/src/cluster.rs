@@ -6,7 +6,7 @@
 //! These responses are buffered, so that the owner of the connections can distribute them while the
 //! engine is not borrowed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use arrayvec::ArrayVec;
@@ -122,8 +122,6 @@ pub(super) struct ClusterPart {
     coordinator: Coordinator,
     replies: Replies,
     pub(crate) programs: ProgramSetup,
-    /// When a cluster-wide flush of each database is due, and its version.
-    flush_at: BTreeMap<Database, (Instant, Version)>,
     /// Local flushes that must be announced to other nodes' cores before any further request.
     unannounced: Option<Box<Flushed>>,
     /// Local flushes to report to the cluster manager, which ensures that every node is notified.
@@ -336,7 +334,6 @@ impl Engine {
             coordinator,
             replies: Replies::default(),
             programs: ProgramSetup { scripts: None, default_ttl: self.router.config().default_ttl },
-            flush_at: BTreeMap::new(),
             unannounced: None,
             unreported: None,
             held_publishers: BTreeSet::new(),
@@ -353,37 +350,30 @@ impl Engine {
         self.storage.coordinator().map_or(0, Coordinator::forward_capacity)
     }
 
-    /// Flushes `databases` on all nodes at `at`; here at once if that is not in the future. A later
-    /// flush of a database replaces a pending one.
-    ///
-    /// The flush covers `version` and everything before `at`. That bound is the same on all cores,
-    /// however late they execute the flush, so none removes a write that follows it.
-    pub fn flush_everywhere_at(
-        &mut self,
-        databases: Databases,
-        at: Instant,
-        version: Version,
-        now: Instant,
-    ) {
-        let cluster_part = self.storage.cluster.as_mut().expect("the engine is in cluster mode");
-        cluster_part.coordinator.pass_version(version);
-        let version = version.max(Version(Version::at(at).0.saturating_sub(1)));
-        cluster_part.flush_at.extend(databases.iter().map(|database| (database, (at, version))));
-        self.flush_if_due(now);
+    /// Flushes `databases` on all nodes up to `version`, and here at once. That replaces their delayed flushes.
+    pub fn flush_everywhere(&mut self, databases: Databases, version: Version, now: Instant) {
+        let coordinator = self.coordinator_mut().expect("the engine is in cluster mode");
+        let flushed = Flushed::of(databases, version);
+        coordinator.cancel_delayed_flushes(&flushed);
+        self.begin_flush(flushed, now);
     }
 
-    fn flush_if_due(&mut self, now: Instant) {
-        let Some(cluster_part) = &mut self.storage.cluster else { return };
-        if cluster_part.flush_at.values().all(|(at, _)| *at > now) {
+    /// Executes the delayed flushes that are due, on all nodes.
+    #[inline]
+    pub fn flush_if_due(&mut self, now: Instant, uptime: impl FnOnce() -> Duration) {
+        let Some(coordinator) = self.coordinator_mut() else { return };
+        if coordinator.next_flush().is_some_and(|due| due <= now) {
+            let flushed = coordinator.take_due_flushes(now, uptime());
+            self.begin_flush(flushed, now);
+        }
+    }
+
+    #[cold]
+    fn begin_flush(&mut self, flushed: Flushed, now: Instant) {
+        let cluster_part = self.storage.cluster.as_mut().expect("the engine is in cluster mode");
+        if flushed == Flushed::NOTHING {
             return;
         }
-        let mut flushed = Flushed::NOTHING;
-        cluster_part.flush_at.retain(|database, (at, version)| {
-            if *at <= now {
-                flushed.add(&Flushed::of(Databases::only(*database), *version));
-            }
-            *at > now
-        });
         for reported in [&mut cluster_part.unannounced, &mut cluster_part.unreported] {
             reported.get_or_insert_default().add(&flushed);
         }
@@ -391,14 +381,13 @@ impl Engine {
             .coordinate(now, &mut NoPeers, |coordinator, turn| coordinator.flush(&flushed, turn));
     }
 
-    /// Executes the cluster-wide flushes that are due, and notifies the linked cores. Returns what
+    /// Notifies the linked cores of the cluster-wide flushes that this core has begun. Returns what
     /// the flushes cover.
-    pub fn due_flush(
+    pub fn announce_flushes(
         &mut self,
         now: Instant,
         links: &mut (impl PeerOutbox + ?Sized),
     ) -> Option<Flushed> {
-        self.flush_if_due(now);
         let cluster_part = self.storage.cluster.as_mut()?;
         let unreported = cluster_part.unreported.take();
         if let Some(flushed) = cluster_part.unannounced.take() {
@@ -415,8 +404,8 @@ impl Engine {
             return self.transactions.next_flush();
         };
         let unreported = cluster_part.unreported.as_ref().map(|_| Instant::default());
-        let flush_at = cluster_part.flush_at.values().map(|(at, _)| *at).min();
-        let due = [cluster_part.coordinator.next_deadline(), flush_at, unreported];
+        let coordinator = &cluster_part.coordinator;
+        let due = [coordinator.next_deadline(), coordinator.next_flush(), unreported];
         due.into_iter().flatten().min()
     }
 

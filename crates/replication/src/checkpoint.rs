@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::protocol::Progress;
 use ringlane_cluster::message::behind_length;
+use ringlane_cluster_types::flushed::DelayedFlushes;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::position::Position;
 use ringlane_cluster_types::recovery_metadata::{CHECKPOINT_SIGNATURE, RecoveryMetadata};
@@ -18,6 +19,9 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 
 /// Where the keys of a standalone node stand: below every entry, and above keys that are incomplete.
 pub(crate) const ADOPTED: Position = Position { term: 0, index: 1 };
+
+/// Begins the delayed flushes, which may follow a checkpoint of several groups. Release 0.3.0 ignores them.
+const FLUSHES_SIGNATURE: &[u8] = b"rl-flushes-1";
 
 /// The optional parts of an encoded checkpoint.
 const HAS_DEFINITIONS: u8 = 1;
@@ -49,6 +53,8 @@ pub struct Checkpoint {
     pub definitions: Option<Definitions>,
     /// What the cluster manager needs after a restart.
     pub metadata: Option<RecoveryMetadata>,
+    /// Those of a sharded store. A store has them in its definitions.
+    pub(crate) delayed_flushes: DelayedFlushes,
 }
 
 /// Where the stored keys of one group stand.
@@ -98,6 +104,7 @@ impl Default for Checkpoint {
             time: Instant::default(),
             definitions: None,
             metadata: None,
+            delayed_flushes: DelayedFlushes::default(),
         }
     }
 }
@@ -127,6 +134,7 @@ impl Checkpoint {
             time: metadata.current_until,
             definitions: Some(Definitions { layout, next_version, library_digest: 0 }),
             metadata: Some(metadata),
+            delayed_flushes: DelayedFlushes::default(),
         }
     }
 
@@ -260,6 +268,10 @@ impl Checkpoint {
         out.extend(self.write_quorum);
         definitions.into_iter().for_each(|definitions| definitions.write(out));
         self.metadata.iter().for_each(|metadata| metadata.write(out));
+        if self.is_of_groups() && self.delayed_flushes.next_due().is_some() {
+            out.put(FLUSHES_SIGNATURE);
+            self.delayed_flushes.write(out);
+        }
         time_offset
     }
 
@@ -288,6 +300,10 @@ impl Checkpoint {
                 .then(|| Definitions::read(reader))
                 .transpose()?,
             metadata: (reader.left() > 0).then(|| RecoveryMetadata::read(reader)).transpose()?,
+            delayed_flushes: match reader.rest().strip_prefix(FLUSHES_SIGNATURE) {
+                Some(bytes) => DelayedFlushes::read(&mut Reader::new(bytes))?,
+                None => DelayedFlushes::default(),
+            },
         })
     }
 }
@@ -305,5 +321,32 @@ impl Definitions {
             return Err(CodecError::Unknown);
         };
         Ok(Self { layout, next_version: reader.u64()?, library_digest: reader.u64()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlane_cluster_types::link::GROUPS_VERSION;
+    use ringlane_cluster_types::version::Version;
+    use ringlane_types::key::Database;
+
+    /// Database 0, issued at version 7 and due after 9 ms. These bytes never change.
+    const FLUSHES_1: &[u8] = b"rl-flushes-1\0\x07\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0";
+
+    #[test]
+    fn delayed_flushes_follow_an_unchanged_checkpoint() {
+        let founder = RecoveryMetadata::of_founder(1, "a", Instant::default());
+        let metadata = Some(RecoveryMetadata { link_version: GROUPS_VERSION, ..founder });
+        let stored =
+            [&Checkpoint { metadata, ..Checkpoint::default() }.encode(), FLUSHES_1].concat();
+        let checkpoint = Checkpoint::decode(&stored).unwrap();
+        let expected = DelayedFlushes::of(
+            Databases::only(Database::FIRST),
+            Version(7),
+            Instant::from_millis(9),
+        );
+        assert_eq!(checkpoint.delayed_flushes, expected);
+        assert_eq!(checkpoint.encode(), stored);
     }
 }

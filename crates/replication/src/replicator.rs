@@ -255,13 +255,23 @@ impl Replicator {
         self.work.groups.on_notice(notice);
         self.work.review.on_notice(notice);
         if let Some(origin) = &mut self.origin {
-            origin.on_notice(notice);
-        } else if let ManagerNotice::FreshnessWatermark(metadata) = notice {
-            let stored = self.ledger.checkpoint().metadata.as_ref();
-            if stored.is_none_or(|it| it.members != metadata.members) {
-                host.record_members(metadata);
+            return origin.on_notice(notice);
+        }
+        match notice {
+            ManagerNotice::FreshnessWatermark(metadata) => {
+                let stored = self.ledger.checkpoint().metadata.as_ref();
+                if stored.is_none_or(|it| it.members != metadata.members) {
+                    host.record_members(metadata);
+                }
+                self.ledger.set_metadata(metadata);
             }
-            self.ledger.set_metadata(metadata);
+            ManagerNotice::DelayedFlushes(later) => {
+                self.ledger.change_flushes(|it| _ = it.add(later))
+            }
+            ManagerNotice::Flushed(flushed) => {
+                self.ledger.change_flushes(|it| it.drop_covered(flushed))
+            }
+            _ => {}
         }
     }
 

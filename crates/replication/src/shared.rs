@@ -16,7 +16,7 @@ use crate::checkpoint::Checkpoint;
 use crate::commits::StoredIndexes;
 use crate::protocol::Limits;
 use ringlane_cluster::message::OperationId;
-use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::flushed::{DelayedFlushes, Flushed};
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::position::Position;
 use ringlane_cluster_types::term::NodeId;
@@ -186,6 +186,19 @@ pub struct RemoteLeader {
     pub node: NodeKey,
     /// The number of its term.
     pub term: u64,
+}
+
+/// What the cluster manager needs to know of the data with which a node has started.
+#[derive(Debug)]
+pub struct Loaded {
+    /// The cluster that the data is from.
+    pub lineage: u64,
+    /// The last term of its entries, at the first point of each group.
+    pub terms: Vec<(Point, u64)>,
+    /// Whether it has every entry that the node has ever acknowledged.
+    pub is_complete: bool,
+    /// The flushes that had yet to take effect.
+    pub delayed_flushes: DelayedFlushes,
 }
 
 /// An instruction of the replicator to a core.
@@ -527,8 +540,16 @@ impl SharedReplication {
     /// Records where the loaded keys stand, and what else the journal has restored.
     pub fn restore(&self, checkpoint: Checkpoint, replay: JournalReplay) {
         self.set_log_time(checkpoint.time);
-        self.status().has_started_complete =
-            checkpoint.groups.iter().all(|group| group.progress.bound.is_some());
+        let term_of = |group: &GroupCheckpoint| {
+            let last = group.progress.bound.max(group.progress.keys())?;
+            Some((group.arcs.first(), last.term))
+        };
+        *self.loaded.lock().expect(POISON) = Some(Loaded {
+            lineage: checkpoint.lineage,
+            terms: checkpoint.groups.iter().filter_map(term_of).collect(),
+            is_complete: checkpoint.groups.iter().all(|group| group.progress.bound.is_some()),
+            delayed_flushes: checkpoint.delayed_flushes.clone(),
+        });
         *self.restored.lock().expect(POISON) = Restored { checkpoint, replay };
     }
 

@@ -5,7 +5,7 @@ use core::net::SocketAddr;
 
 use super::super::manager_notice::{ManagerNotice, Replicated};
 use super::super::timescale::ClockAdjustment;
-use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::flushed::{DelayedFlushes, Flushed};
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::node_condition::NodeCondition;
 use ringlane_cluster_types::node_usage::NodeUsage;
@@ -75,6 +75,8 @@ pub enum ManagerEvent<'b> {
     },
     /// A client of this node has flushed the cluster up to these versions.
     Flush(Flushed),
+    /// A client of this node has asked a sharded store to flush later.
+    DelayFlushes(&'b DelayedFlushes),
     /// An operator requests these write and read quorums; see `ClusterManager::check_quorums`.
     SetQuorums(u8, u8),
     /// The replicated log wants this term. Repeated while it does.

@@ -78,6 +78,7 @@ impl ClusterManager {
                 }
             }
             NodeMessage::Consensus(ConsensusMessage::RequestChain { .. })
+            | NodeMessage::DelayedFlushes(_)
             | NodeMessage::Usage(_)
             | NodeMessage::Condition(_)
             | NodeMessage::HotKeys { .. } => self.message(from, message, now, effects),
@@ -115,6 +116,7 @@ impl ClusterManager {
             // The members may have restored a backup from before a flush.
             if has_ended {
                 self.flushed = Flushed::NOTHING;
+                self.delayed_flushes = Default::default();
             }
             self.restart(
                 "the cluster has restarted: following its new members",

@@ -4,7 +4,8 @@
 use super::super::roster::RosterMember;
 use super::super::roster_consensus;
 use super::{LeaveMessage, MigrationMessage, WaitNote};
-use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::flushed::{DelayedFlushes, Flushed};
+use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::node_condition::NodeCondition;
 use ringlane_cluster_types::node_usage::NodeUsage;
 use ringlane_cluster_types::recovery_metadata::{RecoveryMetadata, TombstoneGap};
@@ -167,12 +168,10 @@ pub enum NodeMessage<'b> {
     },
     /// The prospective roster entry and recovery metadata of a sender with data but no cluster.
     Brings(Box<(RosterMember, RecoveryMetadata)>),
-    /// The sender has no cluster, and has stored every entry of the replicated log that it has ever
-    /// acknowledged. Release 0.3.0 skips this as unknown, so it needs a frame of its own.
-    Complete {
-        /// The members that the sender has heard since its start, u64 for each.
-        met: &'b [u8],
-    },
+    /// The log of a sender that has no cluster. Release 0.3.0 skips this as unknown, so it needs a frame of its own.
+    LoadedLog(LoadedLog),
+    /// The delayed flushes of a sharded store. It needs a frame of its own for the same reason.
+    DelayedFlushes(DelayedFlushes),
     /// The tombstone horizon, which limits how old a returning node's data may be.
     Horizon {
         /// The cluster's [lineage](super::super::roster::Roster::lineage).
@@ -372,9 +371,13 @@ impl<'b> NodeMessage<'b> {
                 out.put_u8(NODE_TAGS + 165);
                 condition.write(out);
             }
-            NodeMessage::Complete { met } => {
+            NodeMessage::LoadedLog(log) => {
                 out.put_u8(NODE_TAGS + 166);
-                out.put(met);
+                log.write(out);
+            }
+            NodeMessage::DelayedFlushes(flushes) => {
+                out.put_u8(NODE_TAGS + 167);
+                flushes.write(out);
             }
             NodeMessage::HotKeys { rates } => {
                 out.put_u8(NODE_TAGS + 10);
@@ -509,7 +512,8 @@ impl<'b> NodeMessage<'b> {
             }
             164 => NodeMessage::Usage(NodeUsage::read(&mut reader)?),
             165 => NodeMessage::Condition(NodeCondition::read(&mut reader)?),
-            166 => NodeMessage::Complete { met: reader.rest() },
+            166 => NodeMessage::LoadedLog(LoadedLog::read(&mut reader)?),
+            167 => NodeMessage::DelayedFlushes(DelayedFlushes::read(&mut reader)?),
             170 => {
                 let (ticket, is_shard, channel) =
                     (reader.u64()?, reader.u8()? == 1, reader.long()?);

@@ -2,7 +2,7 @@ use ringlane_seeded::prelude::*;
 
 use super::super::roster_consensus;
 use super::*;
-use ringlane_cluster_types::flushed::Flushed;
+use ringlane_cluster_types::flushed::{DelayedFlushes, Flushed};
 use ringlane_cluster_types::node_condition::{CopyProgress, NodeCondition, Problem};
 use ringlane_types::hash::{HashSecret, KeyHash};
 use ringlane_types::key::{Database, Databases, Key};
@@ -104,8 +104,17 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
         }),
         NodeMessage::Condition(NodeCondition::default().with(Problem::FailingLog, true)),
         NodeMessage::Condition(copying(None)),
-        NodeMessage::Complete { met: &[7; 16] },
+        NodeMessage::LoadedLog(LoadedLog {
+            terms: vec![(ringlane_ring::Point(9), 4)],
+            is_complete: true,
+            met: vec![ringlane_cluster_types::identity::NodeKey(7)],
+        }),
         NodeMessage::Condition(copying(Some(7))),
+        NodeMessage::DelayedFlushes(DelayedFlushes::of(
+            Databases::ALL,
+            Version(3),
+            Version(1 << 30).instant(),
+        )),
         NodeMessage::Clock { time: Version(1 << 20).instant(), system: Version(2 << 20).instant() },
         NodeMessage::Pull { epoch: 1, cursor: 2, bytes_max: 3 },
         NodeMessage::Pulled { epoch: 1, cursor: 2, next: Some(3), merges: b"m", expected_bytes: 0 },

@@ -41,13 +41,16 @@ impl GroupQuorums {
 
 /// Whether a notice is about which records a node keeps, which the log decides by itself.
 pub(crate) fn is_left_to_log(notice: &ManagerNotice) -> bool {
-    use ManagerNotice::{Excluded, Flushed, Liveness, Restarted, Shortfall, ViewChanged};
+    use ManagerNotice::{
+        DelayedFlushes, Excluded, Flushed, Liveness, Restarted, Shortfall, ViewChanged,
+    };
     !matches!(
         notice,
         ViewChanged(_)
             | Liveness { .. }
             | Excluded { .. }
             | Flushed(_)
+            | DelayedFlushes(_)
             | Restarted { .. }
             | Shortfall(_)
     )

@@ -94,6 +94,14 @@ impl LedGroup {
         self.waiting.push_back(Waiting { turn: self.turn, point, waiter });
     }
 
+    /// Has the members confirm this turn, unless an earlier one is in flight or they are too few.
+    pub(crate) fn renew_lease(&mut self) {
+        let can_commit = |it: GroupQuorums| it.storing >= it.replication.write_quorum();
+        if self.waiting.is_empty() && self.quorums.is_some_and(can_commit) {
+            self.push(None, Waiter::Flush);
+        }
+    }
+
     /// Whether the keys at `point` may have changes that are not committed.
     pub(crate) fn has_uncommitted(&self, point: Point) -> bool {
         self.waiting.iter().any(|waiting| {

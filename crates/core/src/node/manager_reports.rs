@@ -7,6 +7,7 @@ use super::shared_journal::POISON;
 use ringlane_cluster::manager::ManagerEvent;
 use ringlane_cluster::message::MigrationStage;
 use ringlane_cluster::roster::RosterChange;
+use ringlane_cluster_types::flushed::DelayedFlushes;
 use ringlane_cluster_types::identity::NodeKey;
 
 /// A report to the cluster manager.
@@ -18,6 +19,8 @@ pub enum ManagerReport {
     Proposal(RosterChange),
     /// This leader has fallen silent, and may be busy or hung.
     Silent(NodeKey),
+    /// Clients have asked a sharded store to flush later.
+    DelayFlushes(DelayedFlushes),
     /// See [`ManagerEvent::Migrated`].
     #[expect(missing_docs, reason = "the fields are those of the event")]
     Migrated { core: usize, stamp: u64, stage: MigrationStage },
@@ -34,17 +37,22 @@ impl ManagerReport {
             Self::Drained(core) => ManagerEvent::Drained(*core),
             Self::Proposal(change) => ManagerEvent::Propose(change),
             &Self::Migrated { core, stamp, stage } => ManagerEvent::Migrated { core, stamp, stage },
+            Self::DelayFlushes(flushes) => ManagerEvent::DelayFlushes(flushes),
             Self::Silent(node) => ManagerEvent::CheckHealth(*node),
         }
     }
 }
 
 impl ManagerReports {
-    pub(crate) fn push(&self, report: ManagerReport) {
+    pub(crate) fn push(&self, mut report: ManagerReport) {
         let mut reports = self.0.lock().expect(POISON);
-        reports.retain(|earlier| match (earlier, &report) {
+        reports.retain(|earlier| match (earlier, &mut report) {
+            (ManagerReport::DelayFlushes(earlier), ManagerReport::DelayFlushes(later)) => {
+                later.add(earlier);
+                false
+            }
             (ManagerReport::Proposal(_), ManagerReport::Proposal(_)) => false,
-            _ => *earlier != report,
+            (earlier, report) => earlier != report,
         });
         reports.push(report);
     }

@@ -8,7 +8,8 @@ use super::{Gather, NodeCommands};
 use crate::context::CoreContext;
 use crate::core_message::{CoreMessage, CoreQuery, CoreReply};
 use crate::mesh::Mesh;
-use ringlane_cluster_types::flushed::Flushed;
+use crate::node::manager_reports::ManagerReport;
+use ringlane_cluster_types::flushed::{DelayedFlushes, Flushed};
 use ringlane_cluster_types::version::Version;
 use ringlane_engine::Engine;
 use ringlane_types::key::{Database, Databases};
@@ -61,11 +62,12 @@ impl NodeCommands {
     /// Starts the next stage of command `number`. False if it is no flush, or is complete.
     pub(super) fn continue_flush(
         &mut self,
-        engine: &mut Engine,
-        now: Instant,
+        cx: &mut CoreContext<'_>,
         number: u32,
         mesh: &mut Mesh,
     ) -> bool {
+        let now = cx.now;
+        let engine = &mut *cx.engine;
         let core_count = engine.config().core_count;
         let command = &mut self.pending[number as usize];
         let Gather::Flush(flush) = &mut command.kind else { return false };
@@ -87,7 +89,11 @@ impl NodeCommands {
                 }
                 (
                     FlushStage::Cancelled,
-                    query_all(CoreQuery::FlushUpTo(Databases::NONE, now, Version::NONE)),
+                    query_all(CoreQuery::FlushUpTo(
+                        Databases::NONE,
+                        Instant::default(),
+                        Version::NONE,
+                    )),
                 )
             }
             FlushStage::LocalVersions => {
@@ -97,16 +103,21 @@ impl NodeCommands {
             }
             FlushStage::RemoteVersions => {
                 let version = coordinator.next_version(now);
-                // Not the current time: another core's turn may have begun earlier.
-                let at = flush.delayed_until.unwrap_or_default();
                 (
                     FlushStage::LocalFlush(version),
-                    query_all(CoreQuery::FlushUpTo(flush.databases, at, version)),
+                    query_all(CoreQuery::FlushUpTo(
+                        flush.databases,
+                        flush.delayed_until.unwrap_or_default(),
+                        version,
+                    )),
                 )
             }
             FlushStage::LocalFlush(version) => {
-                let is_due = flush.delayed_until.is_none_or(|at| at <= now);
-                if !is_due {
+                if let Some(at) = flush.delayed_until {
+                    if coordinator.mode().routes_by_group() {
+                        let flushes = DelayedFlushes::of(flush.databases, version, at);
+                        cx.node.report_to_manager(ManagerReport::DelayFlushes(flushes));
+                    }
                     coordinator.cancel_flush();
                     return false;
                 }
@@ -137,14 +148,18 @@ pub(crate) fn next_version(engine: &mut Engine, now: Instant) -> Version {
     coordinator.next_version(now)
 }
 
-/// Flushes this core's keys at time `at`, and all of their writes up to `version`.
+/// Flushes this core's keys at time `at`, and all of their writes up to `version`. The default time means at once.
 pub(crate) fn flush_up_to(
     cx: &mut CoreContext<'_>,
     databases: Databases,
     at: Instant,
     version: Version,
 ) -> CoreReply {
-    cx.engine.flush_everywhere_at(databases, at, version, cx.now);
-    cx.engine.coordinator_mut().expect("the node is in a cluster").end_flush_pause(None, cx.now);
+    let coordinator = cx.engine.coordinator_mut().expect("the node is in a cluster");
+    coordinator.end_flush_pause(None, cx.now);
+    match at == Instant::default() {
+        true => cx.engine.flush_everywhere(databases, version, cx.now),
+        false => coordinator.schedule_flush(databases, version, at),
+    }
     CoreReply::Done
 }

@@ -3,11 +3,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use crate::checkpoint::{Checkpoint, GroupCheckpoint, key_points};
 use crate::shared::{GroupKey, REPLICATOR_CORE, SharedReplication};
 
 use crate::protocol::Progress;
+use ringlane_cluster_types::flushed::DelayedFlushes;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_journal::{JournalLane, JournalRecord};
 
@@ -26,6 +28,8 @@ const LONG_WRITE_BYTES: usize = 8 << 20;
 /// newer than their data. Of the later ones, only one in so many is, so that an idle node leaves its disk alone.
 const WATERMARKS_AFTER_CHANGE: u64 = 10;
 const WATERMARK_EVERY: u64 = 600;
+/// A watermark after a longer gap is a change: the node has caught up after an absence.
+const WATERMARK_GAP_MAX: Duration = Duration::from_secs(5);
 
 /// What the stores of all groups share.
 pub(crate) struct Ledger {
@@ -133,14 +137,28 @@ impl Ledger {
     pub(crate) fn set_metadata(&mut self, metadata: &RecoveryMetadata) {
         let current_until = metadata.current_until;
         let before = self.checkpoint.metadata.replace(metadata.clone());
-        let is_quiet =
-            before.is_some_and(|it| RecoveryMetadata { current_until, ..it } == *metadata);
+        if before.as_ref().is_some_and(|it| it.lineage != metadata.lineage) {
+            self.checkpoint.delayed_flushes = DelayedFlushes::default();
+        }
+        let is_quiet = before.is_some_and(|it| {
+            current_until.since(it.current_until) < WATERMARK_GAP_MAX
+                && RecoveryMetadata { current_until, ..it } == *metadata
+        });
         self.quiet_watermarks = if is_quiet { self.quiet_watermarks + 1 } else { 0 };
         self.revision += 1;
         if self.quiet_watermarks < WATERMARKS_AFTER_CHANGE
             || self.quiet_watermarks.is_multiple_of(WATERMARK_EVERY)
         {
             self.persist(Vec::new());
+        }
+    }
+
+    /// Like [`Self::change`], for the delayed flushes. It writes nothing if they stay the same.
+    pub(crate) fn change_flushes(&mut self, change: impl FnOnce(&mut DelayedFlushes)) {
+        let mut flushes = self.checkpoint.delayed_flushes.clone();
+        change(&mut flushes);
+        if flushes != self.checkpoint.delayed_flushes {
+            self.change(|checkpoint| checkpoint.delayed_flushes = flushes);
         }
     }
 
