@@ -60,7 +60,6 @@ mod routers;
 #[cfg(test)]
 mod tests;
 mod upgrading;
-mod vouching;
 
 pub use admin::SteeringRefusal;
 use bootstrap::Bootstrap;
@@ -172,7 +171,7 @@ pub struct ClusterManager {
     tombstone_horizon: Instant,
     replicated: Reports,
     returning: Returning,
-    vouching: vouching::Vouching,
+    loaded_logs: majority::loaded_logs::LoadedLogs,
     freshness: Freshness,
     /// The hot keys' ring points on this node, and in the whole cluster.
     hot_here: HotPoints,
@@ -233,7 +232,7 @@ impl ClusterManager {
             tombstone_horizon: Instant::default(),
             replicated: Reports::default(),
             returning: Returning::default(),
-            vouching: vouching::Vouching::default(),
+            loaded_logs: majority::loaded_logs::LoadedLogs::default(),
             freshness: Freshness::default(),
             hot_here: HotPoints::default(),
             hot_anywhere: HotPoints::default(),
@@ -559,7 +558,7 @@ impl ClusterManager {
                 self.flush_reported(&flushed, now, effects);
                 if epoch > 0 {
                     self.member_heard(from, effects);
-                    self.vouch_for(from, effects);
+                    self.report_loaded_log(from, effects);
                 }
                 self.request_rosters(from, stamp, epoch, now, effects);
                 self.announce_rebalanced(effects);

@@ -39,7 +39,7 @@ pub use leave::{ForgottenNode, LeaveMessage};
 pub use legacy::intent::{IntentMessage, KeyReport, ReplicaReport, Sighting};
 pub use legacy::intent::{put_rows, read_rows};
 pub use legacy::migration::{MigrationMessage, MigrationStage};
-pub use node::{MessageOrigin, NodeMessage};
+pub use node::{LoadedLog, MessageOrigin, NodeMessage};
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
 pub use transaction::{CommitState, Entry, TransactionMessage};
 pub use wait::{WaitNote, Waiter};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::{Checkpoint, GroupCheckpoint};
 use crate::commits::StoredIndexes;
 use crate::protocol::Limits;
 use ringlane_cluster::message::OperationId;
@@ -118,8 +118,6 @@ pub struct LogStatus {
     pub has_served_group: bool,
     /// The position of its data, as of the last heartbeat; `None` during a copy.
     pub position: Option<Position>,
-    /// Whether the data that it has loaded had every entry that it had ever acknowledged.
-    pub has_started_complete: bool,
     /// Whether its keys are incomplete, because a copy is running or due.
     pub is_copying: bool,
     /// The number of points of the ring whose keys those are.
@@ -551,6 +549,11 @@ impl SharedReplication {
             delayed_flushes: checkpoint.delayed_flushes.clone(),
         });
         *self.restored.lock().expect(POISON) = Restored { checkpoint, replay };
+    }
+
+    /// What [`Self::restore`] has found for the cluster manager, once.
+    pub fn take_loaded(&self) -> Option<Loaded> {
+        self.loaded.lock().expect(POISON).take()
     }
 
     /// Where the shards stand, once the cores have stopped.

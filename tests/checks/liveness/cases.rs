@@ -2,11 +2,13 @@
 
 use ringlane_protocol::resp::RedisReply::Number;
 use ringlane_simulation::{Fault, Simulation};
+use ringlane_types::key::Key;
 
 use super::clients::Clients;
 use super::{FOR_GOOD, GAP_MAX, SECOND, shape};
 use crate::commands::{error_of, words};
 use crate::explore::tracer;
+use crate::groups::cluster::Cluster;
 use crate::replicas::group::Group;
 
 /// A store of three nodes that node 0 leads.
@@ -48,16 +50,62 @@ fn no_node_may_stop_while_the_disk_of_a_follower_hangs() {
 #[test]
 fn a_node_that_restarts_beside_a_dead_one_brings_the_writes_that_the_survivor_has_missed() {
     let mut group = store(1);
-    group.simulation.inject(Fault::Partition, 0, 6 * SECOND);
-    group.simulation.pass(5 * SECOND);
-    assert_eq!(group.call_at(1, &[words("INCR count")]), Ok(vec![Number(1)]));
-    group.simulation.crash(2);
+    group.simulation.inject(Fault::Partition, 2, SECOND / 2);
+    assert_eq!(group.call_at(0, &[words("INCR count")]), Ok(vec![Number(1)]));
+    group.simulation.crash(0);
     group.simulation.inject(Fault::Crash, 1, SECOND);
     group.simulation.pass(SECOND + GAP_MAX);
-    assert_eq!(group.call_at(0, &[words("INCR count")]), Ok(vec![Number(2)]));
-    group.simulation.start(2);
+    assert_eq!(group.call_at(2, &[words("INCR count")]), Ok(vec![Number(2)]));
+    group.simulation.start(0);
     group.await_health();
     group.compare_replicas().unwrap();
+}
+
+#[test]
+fn a_survivor_that_has_been_replaced_unawares_does_not_take_over() {
+    let mut shape = shape(3, 1, false);
+    shape.config.cluster.as_mut().unwrap().replace_after = 2 * SECOND;
+    let mut group = Group::form(1, shape);
+    group.promote(0);
+    let spare = group.simulation.grow();
+    group.await_health();
+    group.simulation.inject(Fault::Partition, 1, 13 * SECOND);
+    group.simulation.pass(12 * SECOND);
+    group.simulation.inject(Fault::Pause, 2, SECOND);
+    assert_eq!(group.call_at(0, &[words("INCR count")]), Ok(vec![Number(1)]));
+    group.simulation.crash(0);
+    group.simulation.inject(Fault::Crash, 2, SECOND);
+    group.simulation.inject(Fault::Crash, spare, SECOND);
+    group.simulation.pass(15 * SECOND);
+    assert!(error_of(&group.call_at(1, &[words("GET count")]).unwrap()[0]).is_some());
+    // A full restart waits 20 s for the last member.
+    group.simulation.pass(12 * SECOND);
+    assert_eq!(group.call_at(1, &[words("INCR count")]), Ok(vec![Number(2)]));
+    group.simulation.start(0);
+    group.await_health();
+    assert_eq!(group.call("INCR count"), Number(3));
+}
+
+#[test]
+fn a_survivor_with_an_obsolete_roster_loses_no_write_when_all_others_restart() {
+    for seed in 0..4 {
+        let mut shape = shape(4, 1, true);
+        shape.config.cluster.as_mut().unwrap().replace_after = 2 * SECOND;
+        let mut cluster = Cluster::form(seed, shape);
+        cluster.simulation.inject(Fault::Partition, 1, 13 * SECOND);
+        cluster.simulation.pass(12 * SECOND);
+        let coordinator = cluster.simulation.node(3).core_mut(0).engine().coordinator().unwrap();
+        let is_led = |key: &String| coordinator.leads(Key::from(key.as_bytes()));
+        let keys = Vec::from_iter((0..60).map(|key| key.to_string()).filter(|key| !is_led(key)));
+        cluster.simulation.inject(Fault::Pause, 3, SECOND);
+        cluster.call_all(0, keys.iter().map(|key| format!("INCR {key}")));
+        for node in [0, 2, 3] {
+            cluster.simulation.inject(Fault::Crash, node, SECOND);
+        }
+        cluster.settle();
+        let counts = cluster.call_all(1, keys.iter().map(|key| format!("INCR {key}")));
+        assert!(counts.iter().all(|count| *count == Number(2)), "seed {seed}: {counts:?}");
+    }
 }
 
 #[test]
@@ -99,6 +147,35 @@ fn keys_expire_while_another_group_has_no_quorum() {
     group.simulation.pass(3 * SECOND);
     for node in 0..3 {
         assert_eq!(group.simulation.node(node).core_mut(0).engine().shard().gauges().items, 0);
+    }
+}
+
+#[test]
+fn a_follower_keeps_the_fields_of_a_group_that_it_has_left_behind() {
+    let mut group = Group::form(1, shape(5, 1, true));
+    group.simulation.pass(5 * SECOND);
+    group.await_health();
+    let for_key = |command: &str, key: u32| [words(&command.replace("KEY", &key.to_string()))];
+    for key in 0..40 {
+        group.call_at(1, &for_key("HSET KEY kept 1", key)).unwrap();
+        group.call_at(1, &for_key("HSETEX KEY PX 8000 FIELDS 1 field 1", key)).unwrap();
+    }
+    // Node 0 misses the next writes, and then their groups stand still beyond the TTL.
+    (1..3).for_each(|other| _ = group.simulation.inject(Fault::Cut(other), 0, 14 * SECOND));
+    let coordinator = group.simulation.node(1).core_mut(0).engine().coordinator().unwrap();
+    let is_led = |key: &u32| coordinator.leads(Key::from(key.to_string().as_bytes()));
+    let led = Vec::from_iter((0..40).filter(is_led));
+    assert!(!led.is_empty());
+    for key in &led {
+        group.call_at(1, &for_key("HPERSIST KEY FIELDS 1 field", *key)).unwrap();
+    }
+    (1..3).for_each(|node| _ = group.simulation.inject(Fault::Pause, node, 14 * SECOND));
+    group.simulation.pass(15 * SECOND);
+    group.await_health();
+    group.simulation.promote(0);
+    group.simulation.pass(3 * SECOND);
+    for key in led {
+        assert_eq!(group.call_at(0, &for_key("HLEN KEY", key)), Ok(vec![Number(2)]));
     }
 }
 

@@ -126,7 +126,9 @@ impl ClusterManager {
             NodeMessage::Horizon { lineage, before, gap: self.own_gap(lineage) }
                 .write(&mut horizon);
         }
+        let loaded_log = self.loaded_log_report();
         for to in self.living_with_routers().map(|known| known.identity.key) {
+            effects.extend(loaded_log.clone().map(|bytes| ManagerEffect::Send { to, bytes }));
             let horizon = if self.is_unaware_member(to) { &[] } else { &horizon[..] };
             effects.push(ManagerEffect::Send { to, bytes: [horizon, &status].concat() });
         }

@@ -5,6 +5,8 @@
 //! members. No timeout overrides a missing majority, because a silent node may be serving on the
 //! other side of a partition. Only the operator can declare such nodes lost.
 
+pub(super) mod loaded_logs;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,12 +83,24 @@ impl ClusterManager {
         if is_short && self.waiting_data().any(omits_this_node) {
             let why = "the other members have forgotten this node: rejoining without data";
             self.restart_empty(why, now, effects);
-            self.bootstrap = Some(Bootstrap::new(now));
+        } else if self.is_in_roster() && self.lacks_majority() && self.has_missed_term() {
+            let why = "the other members have gone on without this node before they restarted: \
+                joining them with its data";
+            self.restart(why, self.freshness.recovery_metadata.clone(), now, effects);
+        } else {
+            return;
         }
+        self.bootstrap = Some(Bootstrap::new(now));
+    }
+
+    /// Whether at most half of the members are present.
+    fn lacks_majority(&self) -> bool {
+        let members = self.roster().map_or(&[][..], |roster| roster.members());
+        2 * members.iter().filter(|member| self.is_present(member)).count() <= members.len()
     }
 
     /// Finds the members to remove: restarted, abandoned, or dead for `--forget-after`. A dead one goes
-    /// at once if that is how a [restarted node](super::vouching) restores the majority.
+    /// at once if that is how a [restarted node](loaded_logs) restores the majority.
     pub(super) fn update_gone(&mut self, now: Instant) {
         let Some(roster) = self.consensus.roster() else { return };
         let has_ended = |member: &RosterMember| {
@@ -94,9 +108,8 @@ impl ClusterManager {
                 || self.known.get(&member.key).is_some_and(|it| it.identity.boot > member.boot)
         };
         let members = roster.members();
-        let is_short = 2 * members.iter().filter(|it| self.is_present(it)).count() <= members.len();
-        let patience = match is_short
-            && self.is_vouched_for(roster)
+        let patience = match self.lacks_majority()
+            && self.has_every_write(roster)
             && self.may_take_over(roster, |key| self.waits_with_data(key))
         {
             true => Duration::ZERO,
@@ -127,6 +140,9 @@ impl ClusterManager {
     /// together with the restarted nodes for which `counts` holds.
     fn may_take_over(&self, roster: &Roster, counts: impl Fn(NodeKey) -> bool) -> bool {
         let members = roster.members();
+        if self.has_missed_term() {
+            return false;
+        }
         // A restarted node that has a roster may know of later decisions.
         if members.iter().any(|it| self.is_alive(it) && !self.is_present(it) && !self.waits(it.key))
         {

@@ -63,7 +63,7 @@ impl ClusterManager {
         self.bootstrap = None;
         self.departures = Default::default();
         self.standing = Standing::New;
-        self.vouching = Default::default();
+        self.loaded_logs = Default::default();
         (self.returning, self.freshness, self.majority, self.migration) = Default::default();
         let notice = ManagerNotice::Restarted { boot, kept: kept.clone().map(Arc::new) };
         effects.push(ManagerEffect::Notice(notice));

@@ -19,6 +19,40 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 /// Tags from this value on belong to [`NodeMessage`], so that a receiver can distinguish the kinds.
 const NODE_TAGS: u8 = 64;
 
+/// What a restarted node reports of its replicated log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoadedLog {
+    /// The last term of its entries, at the first point of each group.
+    pub terms: Vec<(Point, u64)>,
+    /// Whether it has every entry that the node has ever acknowledged.
+    pub is_complete: bool,
+    /// The members that the node has heard since its start.
+    pub met: Vec<NodeKey>,
+}
+
+impl LoadedLog {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.put_u8(self.is_complete.into());
+        out.put_u32(self.met.len() as u32);
+        self.met.iter().for_each(|node| out.put_u64(node.0));
+        for (point, term) in &self.terms {
+            out.put_u32(point.0);
+            out.put_u64(*term);
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let is_complete = reader.u8()? == 1;
+        let met = (0..reader.u32()?).map(|_| reader.u64().map(NodeKey));
+        let met = met.collect::<Result<_, _>>()?;
+        let mut terms = Vec::new();
+        while reader.left() > 0 {
+            terms.push((Point(reader.u32()?), reader.u64()?));
+        }
+        Ok(Self { terms, is_complete, met })
+    }
+}
+
 /// Messages between nodes as a whole: on core 0, and rare.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeMessage<'b> {
