@@ -28,8 +28,6 @@ pub use regrouping::{Grouping, inherit, merge_groups, renumbered, split_group};
 
 /// How long the first candidate waits for a lost leader, and each further one for those before it.
 const FAILOVER_DELAY: Duration = Duration::from_millis(100);
-/// How much longer a node waits that is no member while a member is present, because it would have to copy the keys.
-const OUTSIDER_DELAY: Duration = Duration::from_secs(1);
 /// How long a leader that has left the roster may go on, to pass its log to the other members.
 const DEPARTURE_DELAY: Duration = Duration::from_secs(2);
 /// The heartbeats for which a former leader's rank does not win it the lead again. It may be stopping,
@@ -432,8 +430,7 @@ impl Succession {
     /// The roster's term, if the log has moved away from this node for good. A node that leaves, or
     /// has been replaced while it was dead, keeps its keys for its return.
     pub fn term_without_me(&self, replica: &Replica) -> Option<&Term> {
-        let is_on_ring = self.roster()?.member(self.me.into()).is_some_and(|it| !it.is_replaced());
-        let stays = self.is_admitted() && is_on_ring && !self.is_leaving;
+        let stays = self.is_admitted() && self.is_on_ring(self.me) && !self.is_leaving;
         let is_placed =
             |term: &&Term| self.wanted_members().iter().all(|it| term.members.nodes().contains(it));
         self.term()
@@ -586,9 +583,14 @@ impl Succession {
         let storing = self.reachable_members().filter(|it| !replica.has_dropped_out(*it)).count();
         let quorum = self.replication.as_agreed(self.roster()?.quorums).larger_quorum();
         let can_wait = storing >= quorum.into();
+        // A member that is only unreachable is back sooner than a newcomer has copied the keys.
+        let is_lost = |node: NodeId| !self.is_on_ring(node) || replica.has_dropped_out(node);
+        let is_vacant = nodes.len() < self.replication.replicas().into()
+            || surplus.is_some_and(|place| is_lost(nodes[place]));
+        let is_urgent = !can_wait && is_vacant;
         let newcomer = self
             .newcomer(term)
-            .filter(|it| !can_wait && !self.full.contains(it) || self.is_current(*it, replica));
+            .filter(|it| is_urgent && !self.full.contains(it) || self.is_current(*it, replica));
         match (newcomer, surplus) {
             (Some(node), _) if nodes.len() < self.replication.replicas().into() => nodes.push(node),
             (Some(node), Some(place)) => nodes[place] = node,
@@ -652,13 +654,23 @@ impl Succession {
         let is_member = |node: &NodeId| term.members.nodes().contains(node);
         present.sort_by_key(|node| !is_member(node));
         let place = present.iter().position(|node| *node == self.me)?;
-        let mut first = if is_lost { FAILOVER_DELAY } else { DEPARTURE_DELAY };
-        if !is_member(&self.me) && is_member(&present[0]) {
-            first += OUTSIDER_DELAY;
-        }
+        let first = if is_lost { FAILOVER_DELAY } else { DEPARTURE_DELAY };
         let is_due = self.has_waited(first + FAILOVER_DELAY * place as u32, now);
-        (is_due || self.current.requested_leader == Some(self.me))
-            .then(|| self.led_by(self.me, term))
+        // Any other leader would have to copy the keys before it serves.
+        let leader = if is_member(&self.me) {
+            self.me
+        } else if is_member(&present[0]) {
+            present[0]
+        } else if term.members.nodes().iter().any(|node| self.is_on_ring(*node)) {
+            self.current.takeover_at = None;
+            return None;
+        } else {
+            self.me
+        };
+        match self.current.requested_leader == Some(self.me) {
+            true => Some(self.led_by(self.me, term)),
+            false => is_due.then(|| self.led_by(leader, term)),
+        }
     }
 
     fn has_waited(&mut self, delay: Duration, now: Instant) -> bool {
@@ -719,6 +731,11 @@ impl Succession {
             _ if self.current.is_leader_silent && self.is_leader(node) => None,
             boot => boot.copied().filter(|_| !self.excluded.contains(&node)),
         }
+    }
+
+    /// Whether `node` is on the roster, and has not been replaced.
+    fn is_on_ring(&self, node: NodeId) -> bool {
+        self.roster().and_then(|it| it.member(node.into())).is_some_and(|it| !it.is_replaced())
     }
 
     fn is_current(&self, node: NodeId, replica: &Replica) -> bool {
@@ -791,7 +808,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_the_keys_leaves_a_takeover_to_the_members_that_are_present() {
+    fn a_node_without_the_keys_leads_only_if_no_member_can_return() {
         let added = ["b", "c", "d", "e"].map(|id| RosterChange::Add(member(id, 1)));
         let roster = Roster::initial(member("a", 1), 0).with(&added).unwrap();
         let node = |id| NodeId::from(NodeKey::of(id));
@@ -805,17 +822,22 @@ mod tests {
         };
         let ends = Default::default();
         let current = GroupTerm { leader_boot: Boot(1), term, arcs: Arcs::whole(), ends };
-        let takes_over = |linked: [&'static str; 2], after_millis| {
+        let next_leader = |roster: &Roster, linked: [&'static str; 2]| {
             let replication = Replication::new(2, 2, 1).unwrap();
             let mut succession =
                 Succession::new(NodeKey::of("a"), Boot(1), replication, Grouping::ByRing);
+            let ring = RingParameters { hash: RingHash::Md5, points_per_weight: 2, replicas: 2 };
+            let view = View::new(Arc::new(roster.clone()), ring).unwrap();
+            succession.on_notice(&ManagerNotice::ViewChanged(Arc::new(view)));
             linked.iter().for_each(|id| succession.on_link(node(id), Some(Boot(1))));
-            assert!(succession.as_follower(&roster, &current, Instant::from_millis(0)).is_none());
-            succession.as_follower(&roster, &current, Instant::from_millis(after_millis)).is_some()
+            assert!(succession.as_follower(roster, &current, Instant::from_millis(0)).is_none());
+            succession.as_follower(roster, &current, Instant::from_millis(5000)).map(|it| it.leader)
         };
-        assert!(!takes_over(["c", "d"], 900));
-        assert!(takes_over(["c", "d"], 1500));
-        assert!(takes_over(["d", "e"], 400));
+        assert_eq!(next_leader(&roster, ["c", "d"]), Some(node("c")));
+        assert_eq!(next_leader(&roster, ["d", "e"]), None);
+        let removed =
+            ["b", "c"].map(|id| RosterChange::Remove { key: NodeKey::of(id), boot: Boot(1) });
+        assert_eq!(next_leader(&roster.with(&removed).unwrap(), ["d", "e"]), Some(node("a")));
     }
 
     #[test]

@@ -30,8 +30,8 @@ struct Setup {
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Join,
-    /// A node gets no CPU for this long, and the next step waits for that.
-    Pause(usize, Duration),
+    /// The nodes with these bits get no CPU for this long, and the next step waits for that.
+    Pause(u8, Duration),
 }
 
 impl Check for Joins {
@@ -46,13 +46,18 @@ impl Check for Joins {
         2
     }
 
-    fn generate(&self, _: u64, random: &mut Random) -> Case<Setup, Step> {
+    fn generate(&self, case: u64, random: &mut Random) -> Case<Setup, Step> {
         let setup = Setup { seed: random.random(), age: SECOND * random.random_range(0..15) };
         let mut steps = Vec::new();
         for number in 0..12 {
             steps.extend((number < 4).then_some(Step::Join));
             let length = SECOND.mul_f64(random.random_range(0.1..2.0));
-            steps.push(Step::Pause(random.random_range(0..7), length));
+            let nodes = 3 + (number + 1).min(4);
+            let pause = match case % 2 {
+                0 => Step::Pause(1 << random.random_range(0..nodes), length),
+                _ => Step::Pause(random.random(), length + SECOND),
+            };
+            steps.push(pause);
         }
         Case { setup, steps }
     }
@@ -73,13 +78,23 @@ impl Check for Joins {
         for step in steps {
             match *step {
                 Step::Join => _ = simulation.grow(),
-                Step::Pause(node, length) => {
-                    simulation.inject(Fault::Pause, node % simulation.nodes.len(), length);
+                Step::Pause(bits, length) if bits.count_ones() > 1 => {
+                    for node in (0..simulation.nodes.len()).filter(|node| bits >> node & 1 == 1) {
+                        simulation.inject(Fault::Pause, node, length);
+                    }
+                    // That is more than a single fault, so only the time after it counts.
+                    clients.run(length, simulation);
+                    clients.forget_gaps(simulation);
+                    clients.run(SECOND / 2, simulation);
+                }
+                Step::Pause(bits, length) => {
+                    let node = bits.trailing_zeros() as usize % simulation.nodes.len();
+                    simulation.inject(Fault::Pause, node, length);
                     gaps.push(clients.run(length + SECOND / 2, simulation));
                 }
             }
         }
-        gaps.push(clients.run(GAP_MAX, simulation));
+        gaps.push(clients.run(GAP_MAX + SECOND, simulation));
         if let Some(gap) = gaps.into_iter().filter_map(|gap| gap.longer_than(GAP_MAX)).next_back() {
             let status = simulation.node(0).summary().unwrap_or_default();
             report.fail("requests fail for more than five seconds", format!("{gap}; {status}"));

@@ -96,7 +96,11 @@ impl Succession {
         let group = self.group().filter(|_| self.parts.len() > 1 && replica.is_serving())?;
         let is_due =
             self.needs_split() && !self.awaits_return() || is_steady && self.is_in_place(replica);
-        is_due.then(|| split_group(group, self.parts.iter().map(|part| part.arcs.clone())))
+        let current = self.members().iter().filter(|node| self.is_current(**node, replica));
+        let can_drain =
+            replica.is_drained() || current.count() >= group.term.members.write_quorum();
+        (is_due && can_drain)
+            .then(|| split_group(group, self.parts.iter().map(|part| part.arcs.clone())))
     }
 
     /// If this leader could merge its group, the nodes of the groups with which it could.
@@ -113,10 +117,11 @@ impl Succession {
             && self.members().iter().all(|node| self.is_current(*node, replica))
     }
 
-    /// Whether each member that follows this leader has acknowledged all entries.
+    /// Whether each member that is reachable and stores the log has acknowledged all entries.
     pub fn is_drained(&self, replica: &Replica) -> bool {
-        let is_done =
-            |node: &NodeId| replica.is_matched_by(*node) || !self.is_current(*node, replica);
+        let is_done = |node: &NodeId| {
+            replica.is_matched_by(*node) || self.reachable_boot(*node).is_none() || replica.has_dropped_out(*node)
+        };
         replica.is_drained() && self.members().iter().all(is_done)
     }
 }

@@ -84,6 +84,10 @@ impl Regrouper {
                 continue;
             };
             if let Some(parts) = group.succession.split(replica, is_steady) {
+                // With too few members that have every entry, the parts would wait for a copy.
+                if is_late && !replica.is_drained() {
+                    continue;
+                }
                 self.sources.push(group.key());
                 successors.extend(parts);
             } else if is_steady
