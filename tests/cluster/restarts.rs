@@ -545,7 +545,7 @@ fn the_first_node_rejoins_although_its_snapshot_is_from_before_the_others_joined
 #[test]
 fn the_snapshots_of_a_sharded_store_without_a_log_have_whole_transactions() {
     const TAGS: u32 = 50;
-    let disks = Disks::new("whole");
+    let disks = Disks::new("moment");
     let mut cluster = disks.cluster(3, &strict(&["--snapshot-dir", "--snapshot-rate", "1MiB"]));
     let mut client = cluster.nodes[0].client();
     (0..500).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE {key} 1999 x")), ":2000"));

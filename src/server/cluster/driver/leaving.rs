@@ -56,7 +56,8 @@ pub(super) async fn leave(driver: Rc<ClusterDriver>) {
     let begun = Instant::now();
     let mut limited_since = begun;
     wait_for_provisional_writes(&driver, limit).await;
-    if !driver.node.is_draining() {
+    // An operator who allows more time for copies wants them made now.
+    if !driver.node.is_draining() && limit <= ClusterConfig::new(config.listen).leave_timeout {
         driver.event(ManagerEvent::WillReturn);
     }
     driver.event(ManagerEvent::Leave);
