@@ -408,6 +408,14 @@ impl Roster {
             if lead != 0 {
                 return lead > 0;
             }
+            // Without a common member, the terms show which history has had a majority last.
+            let last_term = |roster: &Roster| roster.groups.iter().map(|it| it.term.number).max();
+            if let Some((own, theirs)) = last_term(self).zip(last_term(other))
+                && own != theirs
+                && self.members.iter().all(|it| other.member(it.key).is_none())
+            {
+                return own > theirs;
+            }
         }
         let names = |it: &RosterMember| other.restored_after(None).any(|their| their.key == it.key);
         if self.members.len() != other.members.len() && self.restored_after(None).any(names) {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::bootstrap::{Bootstrap, REMEDY};
+use super::bootstrap::REMEDY;
 use super::log_lines::log;
 use super::{ClusterManager, ManagerEffect};
 use crate::manager_notice::{Attendance, ManagerNotice};
@@ -87,10 +87,7 @@ impl ClusterManager {
             let why = "the other members have gone on without this node before they restarted: \
                 joining them with its data";
             self.restart(why, self.freshness.recovery_metadata.clone(), now, effects);
-        } else {
-            return;
         }
-        self.bootstrap = Some(Bootstrap::new(now));
     }
 
     /// Whether at most half of the members are present.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rand::RngExt;
 
+use super::bootstrap::Bootstrap;
 use super::liveness::link_loss_probes::LinkLossProbes;
 use super::log_lines::log;
 use super::outdated::Standing;
@@ -71,6 +72,7 @@ impl ClusterManager {
             self.restore(recovery_metadata);
         }
         effects.push(ManagerEffect::Notice(ManagerNotice::Flushed(self.flushed)));
+        self.bootstrap = Some(Bootstrap::new(now));
         self.gossip(MembershipEvent::Start, now, effects);
     }
 }

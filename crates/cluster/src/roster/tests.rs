@@ -62,6 +62,27 @@ fn a_founding_with_old_data_gives_way_to_one_that_was_made_without_its_founder()
 }
 
 #[test]
+fn of_two_histories_without_a_common_member_the_one_with_the_later_term_wins() {
+    use ringlane_cluster_types::term::{Members, Term};
+    let history = |id: &str, epoch, number| {
+        let leader = NodeKey::of(id).into();
+        let members = Members::new(vec![leader], 1, 1).unwrap();
+        let term =
+            Term { number, leader, members, former: None, forgotten: Vec::new(), learner: None };
+        let group = GroupTerm {
+            term,
+            leader_boot: Boot(1),
+            arcs: ringlane_ring::Arcs::whole(),
+            ends: Vec::new(),
+        };
+        let first = Roster::initial(member(id, 1), 0);
+        Roster { epoch, lineage: 1, link_version: VERSION_MIN + 1, groups: vec![group], ..first }
+    };
+    let (restarted, cut_off) = (history("a", 3, 200), history("c", 51, 100));
+    assert!(restarted.supersedes(&cut_off) && !cut_off.supersedes(&restarted));
+}
+
+#[test]
 fn the_last_member_cannot_be_removed() {
     let roster = Roster::initial(member("a", 1), 0);
     assert_eq!(roster.with(&[removal("a", 1)]), None);
