@@ -625,7 +625,7 @@ impl Succession {
     fn awaits_return(&self) -> bool {
         let is_there =
             |node: &NodeId| Some(*node) == self.awaited || self.reachable_boot(*node).is_some();
-        self.awaited.is_some_and(|node| self.members().contains(&node))
+        self.awaited.is_some_and(|it| self.members().contains(&it) && !self.forgotten.contains(&it))
             && self.has_full_ring()
             && self.members().iter().all(is_there)
             && !self.detains_members()

@@ -189,7 +189,8 @@ impl ClusterManager {
         match message {
             LeaveMessage::Stopping(boot) => drop(self.departures.stopping.insert(from, boot)),
             LeaveMessage::WillReturn(boot) if self.departures.awaited.is_none() => {
-                let Some(patience) = self.settings.replace_after else { return };
+                let patience =
+                    self.settings.replace_after.unwrap_or(self.settings.membership.forget_after);
                 let others = roster.members().len() - 1;
                 let until = now.after(patience);
                 self.departures.awaited = Some(Awaited { node: from, boot, until, others });
