@@ -100,16 +100,16 @@ impl DelayedFlushes {
         self.0.values().map(|flush| flush.due).min()
     }
 
-    /// Merges the flushes of `other`. Returns the databases for which it has a later one.
-    pub fn add(&mut self, other: &Self) -> Databases {
-        let mut replaced = Databases::NONE;
+    /// Merges the flushes of `other`. Returns whether it has a later one.
+    pub fn add(&mut self, other: &Self) -> bool {
+        let mut has_changed = false;
         for (database, flush) in &other.0 {
             if self.0.get(database).is_none_or(|known| known.issued < flush.issued) {
                 self.0.insert(*database, *flush);
-                replaced = replaced.with(*database);
+                has_changed = true;
             }
         }
-        replaced
+        has_changed
     }
 
     /// Drops those that a later flush has replaced, and those that have taken effect.
@@ -117,15 +117,14 @@ impl DelayedFlushes {
         self.0.retain(|database, flush| flushed.upto(*database) < flush.issued);
     }
 
-    /// Takes the flushes of `databases` that are due. Each covers all versions before its time.
-    pub fn take_due(&mut self, databases: Databases, now: Instant) -> Flushed {
+    /// Takes the flushes that are due. Each covers all versions before its time.
+    pub fn take_due(&mut self, now: Instant) -> Flushed {
         let mut flushed = Flushed::NOTHING;
-        let is_due =
-            |it: &Database, flush: &mut DelayedFlush| databases.contains(*it) && flush.due <= now;
-        for (database, flush) in self.0.extract_if(.., is_due) {
+        for (database, flush) in self.0.iter().filter(|(_, flush)| flush.due <= now) {
             let before_due = Version(Version::at(flush.due).0.saturating_sub(1));
             flushed.0[database.index()] = flush.issued.max(before_due);
         }
+        self.0.retain(|_, flush| flush.due > now);
         flushed
     }
 

@@ -656,6 +656,7 @@ impl ClusterManager {
         }
         self.end_migration(&roster);
         self.admit_data(&roster, effects);
+        self.admit_loaded_flushes(roster.lineage, effects);
         match View::new(roster, self.settings.ring) {
             Ok(view) => {
                 let view = Arc::new(view);

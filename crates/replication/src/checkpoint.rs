@@ -205,6 +205,11 @@ impl Checkpoint {
         self.groups.iter_mut().for_each(|group| group.progress = change(group.progress));
     }
 
+    /// Drops the delayed flushes. A backup must not erase itself when it is restored.
+    pub fn drop_delayed_flushes(&mut self) {
+        self.delayed_flushes = DelayedFlushes::default();
+    }
+
     /// Whether the keys are still those that were [adopted](Self::adopting).
     pub fn is_adopted(&self) -> bool {
         self.groups.iter().all(|group| group.progress.fallback == Some(ADOPTED))

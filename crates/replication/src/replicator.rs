@@ -44,6 +44,7 @@ use groups::Groups;
 use lease::GrantedLease;
 use review::Review;
 use sharded::counts::Counts;
+use sharded::flush_syncs::FlushSyncs;
 use sharded::replica_space::{Space, SpaceReports};
 use sharded::verdicts::Verdicts;
 use storage::applier::{Applier, Condition, Shards};
@@ -72,6 +73,7 @@ pub struct Replicator {
     work: Work,
     reports: Receiver<(u32, Report)>,
     checkpoints: Checkpoints,
+    flush_syncs: FlushSyncs,
     core_watch: CoreWatch,
     /// What was last published of the shards.
     condition: Condition,
@@ -146,6 +148,7 @@ impl Replicator {
             work,
             reports: shared.reports.take_receiver(),
             checkpoints: Checkpoints::default(),
+            flush_syncs: FlushSyncs::default(),
             core_watch: CoreWatch::default(),
             condition: Condition::default(),
         }
@@ -352,6 +355,7 @@ impl Replicator {
             return;
         }
         self.take_reports(cores);
+        self.flush_syncs.review(&self.ledger, now, cores);
         let Self { me, grouping, ref mut post, ref mut ledger, .. } = *self;
         let uptime = host.uptime();
         self.work.advance(&mut GroupContext {
@@ -514,6 +518,9 @@ impl Replicator {
                 Report::Count(request) => counts.add(core, request),
                 Report::Permit(report) => space_reports.on_report(core, report, groups),
                 Report::Read(request) => verdicts.add(core, request),
+                Report::DelayFlushes(command, flushes) => {
+                    self.flush_syncs.add(core, command, &flushes, &mut self.ledger);
+                }
                 Report::Resume => self.ledger.is_paused = false,
                 Report::ReadsEnded => {
                     single.iter_mut().for_each(|it| it.on_reads_ended(groups.first_mut()))

@@ -217,6 +217,8 @@ pub enum Order {
     Count(StoredIndexes),
     /// The reply to a [`Report::Count`].
     Counted { operation: OperationId, replicas: u8 },
+    /// The reply to a [`Report::DelayFlushes`].
+    FlushStored { command: u32, is_stored: bool },
     /// The reply to a [`Report::Read`].
     Verdict { operation: OperationId, is_current: bool },
     /// Admit commands by these quorums.
@@ -375,6 +377,8 @@ pub enum Report {
     Permit(PermitReport),
     /// With several groups, a strict read has no leader.
     Read(ReadRequest),
+    /// The command with this number waits until the disk has these flushes.
+    DelayFlushes(u32, DelayedFlushes),
     /// A snapshot waits for this sender to be dropped, when the journal has all changes so far.
     Checkpoint(Sender<()>),
     /// A [`Pause`] begins.
@@ -605,6 +609,12 @@ impl SharedReplication {
         let (sender, checkpoint) = mpsc::channel();
         self.report_from_outside(Report::Pause(sender), host);
         Pause { shared: self, host, checkpoint }
+    }
+
+    /// Has the delayed `flushes` of a `command` on this `core` stored. [`Order::FlushStored`] follows.
+    pub fn store_flushes(&self, core: u32, command: u32, flushes: DelayedFlushes, host: &Host) {
+        self.reports.send((core, Report::DelayFlushes(command, flushes)));
+        host.wake(REPLICATOR_CORE as usize);
     }
 
     /// Queues a report of `core` about a `group`, without waking the replicator.

@@ -311,6 +311,7 @@ impl<'n> ReplicaSnapshot<'n> {
             // A leader has gone on executing between the checkpoint and the snapshot's moment.
             checkpoint.change_progress(|it| it.as_fallback().without_unsynced());
             checkpoint.definitions.iter_mut().for_each(|it| it.layout.shown = summary.shown);
+            checkpoint.drop_delayed_flushes();
             if node.journal.is_some() {
                 receive(&shared.request_checkpoint(&node.host), node)?;
             }

@@ -18,7 +18,11 @@ fn flush_after(seconds: u32, node: usize, cluster: &mut Cluster) {
     let socket = cluster.simulation.connect_client(node).unwrap();
     cluster.simulation.net.write(&socket, format!("flush_all {seconds}\r\n").as_bytes());
     let mut reply = Vec::new();
-    receive(&mut cluster.simulation, &socket, SECOND / 5, &mut reply);
+    for _ in 0..2000 {
+        if reply.is_empty() {
+            receive(&mut cluster.simulation, &socket, ringlane_simulation::TICK, &mut reply);
+        }
+    }
     assert_eq!(reply, b"OK\r\n");
 }
 
@@ -59,9 +63,11 @@ fn it_spares_no_list_that_is_being_changed() {
 
 #[test]
 fn a_node_that_has_missed_its_cancellation_does_not_execute_it() {
-    for fault in [Fault::Pause, Fault::Partition] {
+    for (fault, origin) in
+        [(Fault::Pause, 0), (Fault::Partition, 0), (Fault::Pause, 2), (Fault::Partition, 2)]
+    {
         let mut cluster = filled();
-        flush_after(8, 0, &mut cluster);
+        flush_after(8, origin, &mut cluster);
         assert!(cluster.simulation.inject(fault, 2, 10 * SECOND));
         cluster.simulation.pass(5 * SECOND);
         cluster.call(1, "FLUSHALL");
@@ -84,4 +90,22 @@ fn it_outlasts_a_power_cut() {
         cluster.cut_power();
         cluster.expect_all(2, "LLEN #", 1);
     }
+}
+
+#[test]
+fn no_leader_serves_before_a_flush_that_became_due_during_a_power_cut() {
+    let mut cluster = filled();
+    (0..3).for_each(|node| _ = cluster.simulation.inject(Fault::SlowDisk(50), node, SECOND));
+    flush_after(2, 0, &mut cluster);
+    (0..3).for_each(|node| assert!(cluster.simulation.inject(Fault::Crash, node, 3 * SECOND)));
+    cluster.simulation.pass(3 * SECOND + SECOND / 100);
+    for _ in 0..3000 {
+        let replies = cluster.try_all(0, for_all("LLEN #")).unwrap();
+        assert!(!replies.contains(&Number(1)));
+        if replies.iter().all(|length| *length == Number(0)) {
+            return;
+        }
+        cluster.simulation.pass(SECOND / 500);
+    }
+    panic!("the cluster does not serve");
 }

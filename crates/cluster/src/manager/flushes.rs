@@ -7,7 +7,6 @@ use super::{ClusterManager, ManagerEffect};
 use crate::manager_notice::ManagerNotice;
 use crate::message::NodeMessage;
 use ringlane_cluster_types::flushed::{DelayedFlushes, Flushed};
-use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
 impl ClusterManager {
@@ -42,15 +41,22 @@ impl ClusterManager {
     ) {
         let mut flushes = flushes.clone();
         flushes.drop_covered(&self.flushed);
-        if self.delayed_flushes.add(&flushes) != Databases::NONE {
+        if self.delayed_flushes.add(&flushes) {
             effects.push(ManagerEffect::Notice(ManagerNotice::DelayedFlushes(flushes)));
         }
     }
 
-    pub(super) fn send_delayed_flushes(&mut self, effects: &mut Vec<ManagerEffect>) {
-        let Some(lineage) = self.roster().map(|roster| roster.lineage) else { return };
+    /// Takes the loaded flushes, before the first view lets any node lead.
+    pub(super) fn admit_loaded_flushes(&mut self, lineage: u64, effects: &mut Vec<ManagerEffect>) {
         if let Some((_, flushes)) = self.loaded_flushes.take().filter(|(of, _)| *of == lineage) {
             self.delay_flushes(&flushes, effects);
+            self.send_delayed_flushes(effects);
+        }
+    }
+
+    pub(super) fn send_delayed_flushes(&mut self, effects: &mut Vec<ManagerEffect>) {
+        if self.roster().is_none() {
+            return;
         }
         if self.delayed_flushes.next_due().is_some() {
             self.send_to_all(&NodeMessage::DelayedFlushes(self.delayed_flushes.clone()), effects);

@@ -66,6 +66,9 @@ impl ClusterManager {
         self.standing = Standing::New;
         self.loaded_logs = Default::default();
         (self.returning, self.freshness, self.majority, self.migration) = Default::default();
+        // The next cluster may be another one, and announces its own.
+        let flushes = std::mem::take(&mut self.delayed_flushes);
+        self.loaded_flushes = kept.as_ref().map(|data| (data.lineage, flushes));
         let notice = ManagerNotice::Restarted { boot, kept: kept.clone().map(Arc::new) };
         effects.push(ManagerEffect::Notice(notice));
         if let Some(recovery_metadata) = kept {

@@ -116,7 +116,6 @@ impl ClusterManager {
             // The members may have restored a backup from before a flush.
             if has_ended {
                 self.flushed = Flushed::NOTHING;
-                self.delayed_flushes = Default::default();
             }
             self.restart(
                 "the cluster has restarted: following its new members",

@@ -1,6 +1,6 @@
 //! Decides when a core executes a flush that has a delay.
 //!
-//! The node that has received the flush always executes it. In a sharded store each leader does so too,
+//! In a cache, the node that has received the flush executes it. In a sharded store each leader does,
 //! before any later write, or that write would keep an old collection alive. It first has its groups
 //! confirm that it still leads: a node that is cut off may have missed a flush that has replaced this one.
 
@@ -16,28 +16,26 @@ use ringlane_types::time::Instant;
 const CONFIRMED_FOR: Duration = Duration::from_millis(250);
 
 /// The delayed flushes that one core knows of.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct FlushSchedule {
     flushes: DelayedFlushes,
-    /// The databases whose flush a client of this node has asked for.
-    own: Databases,
     /// When to look at them again.
     due: Option<Instant>,
-}
-
-impl Default for FlushSchedule {
-    fn default() -> Self {
-        Self { flushes: DelayedFlushes::default(), own: Databases::NONE, due: None }
-    }
+    /// An election has just confirmed this node.
+    is_elected: bool,
 }
 
 impl FlushSchedule {
     /// Adds the flushes of any node.
     pub(crate) fn learn(&mut self, flushes: &DelayedFlushes) {
-        let replaced = self.flushes.add(flushes);
-        let kept = self.own.iter().filter(|database| !replaced.contains(*database));
-        self.own = kept.fold(Databases::NONE, Databases::with);
+        self.flushes.add(flushes);
         self.due = self.flushes.next_due().map(|due| due.before(CONFIRMED_FOR));
+    }
+
+    /// Has the next look execute the flushes that are overdue, because this node begins to lead a group.
+    pub(crate) fn on_elected(&mut self) {
+        self.due = self.due.map(|_| Instant::default());
+        self.is_elected = self.due.is_some();
     }
 }
 
@@ -45,9 +43,12 @@ impl Coordinator {
     /// Schedules a flush of `databases` that a client of this node has `issued`. It replaces their earlier ones.
     pub fn schedule_flush(&mut self, databases: Databases, issued: Version, due: Instant) {
         self.clock.pass(issued);
-        let schedule = &mut self.delayed_flushes;
-        schedule.learn(&DelayedFlushes::of(databases, issued, due));
-        schedule.own = databases.iter().fold(schedule.own, Databases::with);
+        self.delayed_flushes.learn(&DelayedFlushes::of(databases, issued, due));
+    }
+
+    /// Ends the wait of a `command` for the disk to have its flush. [`Self::next_ended_barrier`] returns it.
+    pub fn on_flush_stored(&mut self, command: u32, is_stored: bool) {
+        self.barriers.end(command, !is_stored, &mut self.timers);
     }
 
     /// Drops the delayed flushes that were issued before those that are `flushed`.
@@ -68,13 +69,12 @@ impl Coordinator {
         if has_groups {
             schedule.flushes.drop_covered(&self.replica.flushes());
         }
-        let mut is_confirmed = false;
+        let mut is_confirmed = std::mem::take(&mut schedule.is_elected) || !has_groups;
         for group in self.topology.leading.iter_mut() {
             is_confirmed |= uptime < group.lease_until + CONFIRMED_FOR;
             group.renew_lease();
         }
-        let databases = if is_confirmed { Databases::ALL } else { schedule.own };
-        let flushed = schedule.flushes.take_due(databases, now);
+        let flushed = if is_confirmed { schedule.flushes.take_due(now) } else { Flushed::NOTHING };
         let soon = now.after(CHECK_EVERY);
         let next_look = |due: Instant| match due <= now {
             true => soon,

@@ -201,6 +201,13 @@ impl Barriers {
         timers.bring_forward(Timer::Barriers, now);
     }
 
+    /// Has the next tick continue a `command` that has waited for something other than replies.
+    pub(crate) fn end(&mut self, command: u32, has_failed: bool, timers: &mut Timers) {
+        self.ended.push_back(command);
+        self.failed.extend(has_failed.then_some(command));
+        timers.bring_forward(Timer::Barriers, Instant::default());
+    }
+
     /// Records that the sender of a reply to the barrier `ticket` has dirty records.
     pub(crate) fn record_dirty(&mut self, ticket: u64) {
         self.dirty.extend(self.by_ticket.get(&ticket).map(|barrier| barrier.command));

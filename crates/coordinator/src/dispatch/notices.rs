@@ -257,7 +257,9 @@ impl Coordinator {
         self.topology = former.topology.restarted(boot);
         self.clock = former.clock;
         self.barriers = former.barriers;
-        self.delayed_flushes = former.delayed_flushes;
+        if !self.mode().routes_by_group() {
+            self.delayed_flushes = former.delayed_flushes;
+        }
         self.timers.bring_forward(Timer::Barriers, turn.now);
         self.queries = former.queries;
         self.publishing = former.publishing;

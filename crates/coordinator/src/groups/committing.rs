@@ -44,6 +44,7 @@ impl Coordinator {
     /// Begins to lead the group of these `arcs`. The caller has to log the shard's flushes in its first turn.
     pub fn lead(&mut self, arcs: Arcs, start: ServiceStart) {
         self.topology.leading.add(arcs, start).push(None, Waiter::Flush);
+        self.delayed_flushes.on_elected();
     }
 
     /// Executes the requests of a `group` by these `quorums`. With `None`, new requests wait.

@@ -31,6 +31,7 @@ enum FlushStage {
     LocalVersions,
     RemoteVersions,
     LocalFlush(Version),
+    /// With a delay, a sharded store waits for its disk instead.
     RemoteFlush,
     /// It has been refused, and the cores of this node end their pause.
     Cancelled,
@@ -68,6 +69,7 @@ impl NodeCommands {
     ) -> bool {
         let now = cx.now;
         let engine = &mut *cx.engine;
+        let core = engine.config().core;
         let core_count = engine.config().core_count;
         let command = &mut self.pending[number as usize];
         let Gather::Flush(flush) = &mut command.kind else { return false };
@@ -114,14 +116,14 @@ impl NodeCommands {
             }
             FlushStage::LocalFlush(version) => {
                 if let Some(at) = flush.delayed_until {
-                    if coordinator.mode().routes_by_group() {
-                        let flushes = DelayedFlushes::of(flush.databases, version, at);
-                        cx.node.report_to_manager(ManagerReport::DelayFlushes(flushes));
-                    }
                     coordinator.cancel_flush();
-                    return false;
+                    let Some(log) = cx.node.running_log() else { return false };
+                    let flushes = DelayedFlushes::of(flush.databases, version, at);
+                    cx.node.report_to_manager(ManagerReport::DelayFlushes(flushes.clone()));
+                    log.store_flushes(core, number, flushes, &cx.node.host);
+                } else {
+                    coordinator.begin_barrier(number, Flushed::of(flush.databases, version), now);
                 }
-                coordinator.begin_barrier(number, Flushed::of(flush.databases, version), now);
                 (FlushStage::RemoteFlush, 1)
             }
         };

@@ -120,7 +120,9 @@ impl Succession {
     /// Whether each member that is reachable and stores the log has acknowledged all entries.
     pub fn is_drained(&self, replica: &Replica) -> bool {
         let is_done = |node: &NodeId| {
-            replica.is_matched_by(*node) || self.reachable_boot(*node).is_none() || replica.has_dropped_out(*node)
+            replica.is_matched_by(*node)
+                || self.reachable_boot(*node).is_none()
+                || replica.has_dropped_out(*node)
         };
         replica.is_drained() && self.members().iter().all(is_done)
     }

@@ -57,6 +57,9 @@ impl SpreadCore {
             Order::Lead(group, order) => self.lead(group, order, cx, links, cores),
             Order::Readable(groups) => coordinator(cx.engine).set_readable(&groups),
             Order::GrowthShare(bytes) => coordinator(cx.engine).set_growth_share(bytes),
+            Order::FlushStored { command, is_stored } => {
+                coordinator(cx.engine).on_flush_stored(command, is_stored);
+            }
             Order::GrowthStored => coordinator(cx.engine).on_growth_stored(),
             Order::Permit(spaces) => {
                 cx.engine.coordinate(cx.now, links, |coordinator, turn| {
@@ -135,6 +138,7 @@ impl SpreadCore {
             start.arcs,
             ServiceStart { term: start.term, version: Version(start.next_version) },
         );
+        cx.engine.flush_if_due(cx.now, || cx.node.clock.uptime());
     }
 
     fn divide(&mut self, cx: &mut CoreContext<'_>) {

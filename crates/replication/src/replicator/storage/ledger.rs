@@ -256,6 +256,11 @@ impl Ledger {
         self.full_heartbeats >= periods * STALL_HEARTBEATS
     }
 
+    /// Whether replies wait for a sync.
+    pub(crate) fn syncs_always(&self) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.journal.syncs_always())
+    }
+
     /// Whether the disk does not keep up.
     pub(crate) fn is_full(&self) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.journal.is_full())
