@@ -44,6 +44,7 @@ struct Setup {
 enum Step {
     Join,
     Promote(usize),
+    Finalize(usize),
     Restart(usize),
     Crash(usize),
     PowerCut,
@@ -64,18 +65,23 @@ fn shape(nodes: usize, cores: usize, has_groups: bool) -> Shape {
 }
 
 impl Step {
-    fn take(self, simulation: &mut Simulation) -> Result<(), String> {
+    /// Takes the step under load. An administrative one is repeated at the next node.
+    fn take(self, clients: &mut Clients, simulation: &mut Simulation) -> Result<(), String> {
         let count = simulation.nodes.len();
-        match self {
-            Self::Join => _ = simulation.grow(),
-            Self::Promote(node) => simulation.promote(node % count),
-            Self::Restart(node) => _ = simulation.inject(Fault::Restart, node % count, SECOND),
-            Self::Crash(node) => _ = simulation.inject(Fault::Crash, node % count, SECOND),
-            Self::PowerCut => {
-                (0..count).for_each(|node| _ = simulation.inject(Fault::Crash, node, SECOND));
+        for turn in 0..2 {
+            match self {
+                Self::Promote(node) => simulation.promote((node + turn) % count),
+                Self::Finalize(node) => simulation.finalize((node + turn) % count),
+                _ if turn > 0 => {}
+                Self::Join => _ = simulation.grow(),
+                Self::Restart(node) => _ = simulation.inject(Fault::Restart, node % count, SECOND),
+                Self::Crash(node) => _ = simulation.inject(Fault::Crash, node % count, SECOND),
+                Self::PowerCut => {
+                    (0..count).for_each(|node| _ = simulation.inject(Fault::Crash, node, SECOND));
+                }
             }
+            clients.run(SECOND, simulation);
         }
-        simulation.pass(2 * SECOND);
         simulation.wait_for(&format!("the cluster is whole after {self:?}"), Simulation::is_healthy)
     }
 }
@@ -118,6 +124,7 @@ impl Check for Liveness {
             let steps = [
                 Step::Join,
                 Step::Promote(node),
+                Step::Finalize(node),
                 Step::Restart(node),
                 Step::Crash(node),
                 Step::PowerCut,
@@ -133,9 +140,17 @@ impl Check for Liveness {
         report.subject = format!("{}/{set_up}", kind.split('(').next().unwrap());
         let shape = shape(3, setup.cores, setup.has_groups);
         let mut simulation = crate::past::form(setup.seed, shape);
-        if let Err(error) = steps.iter().try_for_each(|step| step.take(&mut simulation)) {
+        let mut clients = Clients::at(&[0, 1, 2], &simulation);
+        if let Err(error) =
+            steps.iter().try_for_each(|step| step.take(&mut clients, &mut simulation))
+        {
             return report.fail("the cluster does not recover from its past", error);
         }
+        clients.run(SECOND, &mut simulation);
+        if let Some(loss) = clients.loss() {
+            return report.fail("an acknowledged write is lost", loss);
+        }
+        (0..3).for_each(|node| clients.leave(node, &simulation));
         endure(setup, &mut simulation, report);
         report.count(&report.subject.clone());
     }
