@@ -115,7 +115,7 @@ pub use commands::listers::{ListedKeys, Listers};
 pub use commands::queries::{PeerTicket, ReachableMember};
 pub use groups::committing::CountRequest;
 pub use groups::growth::PermitReport;
-pub use groups::leaderless::ReadRequest;
+pub use groups::leaderless::{ReadRequest, Reader};
 pub use reads::hot_keys;
 pub use state::ack_count::AckCount;
 pub use state::client_ref::ClientRef;

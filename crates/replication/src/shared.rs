@@ -21,7 +21,7 @@ use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::position::Position;
 use ringlane_cluster_types::term::NodeId;
 use ringlane_config::Config;
-use ringlane_coordinator::{CountRequest, GroupQuorums, PermitReport, ReadRequest};
+use ringlane_coordinator::{CountRequest, GroupQuorums, PermitReport, ReadRequest, Reader};
 use ringlane_io::Host;
 use ringlane_journal::{JournalLayout, JournalReplay};
 use ringlane_ring::{Arcs, KeySet, Point};
@@ -220,7 +220,7 @@ pub enum Order {
     /// The reply to a [`Report::DelayFlushes`].
     FlushStored { command: u32, is_stored: bool },
     /// The reply to a [`Report::Read`].
-    Verdict { operation: OperationId, is_current: bool },
+    Verdict { reader: Reader, is_current: bool },
     /// Admit commands by these quorums.
     Require(GroupQuorums),
     /// Refuse the writes that add data, or no longer: see [`SharedReplication::are_followers_full`].

@@ -102,6 +102,21 @@ fn a_cluster_without_a_write_quorum_lists_its_keys_and_refuses_a_flush() {
 }
 
 #[test]
+fn no_member_lists_a_deletion_that_a_failover_could_take_back() {
+    for lost in [2, 0] {
+        let mut cluster = form([3, 3, 1]);
+        cluster.simulation.inject(Fault::Partition, 2, 10 * SECOND);
+        let _writer = cluster.send(0, &["DEL {1}"]);
+        cluster.simulation.pass(SECOND / 10);
+        cluster.simulation.inject(Fault::Crash, lost, 20 * SECOND);
+        cluster.simulation.pass(5 * SECOND);
+        for command in ["DBSIZE", "KEYS *"] {
+            assert!(is_refused(&mut cluster, 1, command), "{command} without n{lost}");
+        }
+    }
+}
+
+#[test]
 fn one_of_two_nodes_lists_the_keys_of_its_dead_leader() {
     let mut cluster = form([2, 2, 1]);
     cluster.simulation.inject(Fault::Crash, 0, 20 * SECOND);

@@ -7,15 +7,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Coordinator;
 use crate::state::leading::{GroupQuorums, ListingOutcome, Waiter};
 use crate::state::topology::Topology;
+use crate::{CHECK_EVERY, Coordinator, ReadRequest, Reader};
 use ringlane_cluster::roster::GroupTerm;
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::{KeyPoints, NodeIndex, Point};
 use ringlane_types::key::Key;
+use ringlane_types::time::Instant;
 
 /// The members that list keys for one command.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -80,17 +81,38 @@ impl ListedKeys {
 }
 
 impl Coordinator {
-    /// Has the groups that this core serves confirm the keys that it has just listed. Returns how many cannot do
+    /// Has the groups that this core may have listed confirm the keys that it has just listed. Returns how many cannot do
     /// that at once. Each of those yields an [outcome](Self::next_listing_outcome).
-    pub fn confirm_listing(&mut self, ticket: usize, uptime: Duration) -> usize {
-        // With R = 1, any member lists its keys while nothing can be committed.
-        let must_confirm = |GroupQuorums { replication, storing, .. }| {
+    pub fn confirm_listing(&mut self, ticket: usize, now: Instant, uptime: Duration) -> usize {
+        let can_commit = |GroupQuorums { replication, storing, .. }| {
             replication.read_quorum() > 1 || storing >= replication.write_quorum()
         };
         let mut awaited = 0;
         for group in self.topology.leading.iter_mut() {
-            if group.quorums.is_some_and(must_confirm) && !group.confirms_reads(|| uptime) {
+            if group.quorums.is_some_and(can_commit) && !group.confirms_reads(|| uptime) {
                 group.push(Some(group.arcs.first()), Waiter::Listing(ticket));
+                awaited += 1;
+            }
+        }
+        // With R = 1, any member lists its keys while nothing can be committed. Its log must then have no
+        // write that a failover could take back.
+        let topology = &self.topology;
+        for group in topology.groups().iter().filter(|it| it.term.members.read_quorum() == 1) {
+            let point = group.arcs.first();
+            let leader = NodeKey::from(group.term.leader);
+            let is_committing = match leader == topology.me {
+                true => {
+                    topology.leading.at(point).and_then(|it| it.quorums).is_some_and(can_commit)
+                }
+                false => topology.is_present(leader, group.leader_boot),
+            };
+            if !is_committing && topology.leading.readable.find(point).is_some() {
+                let until = now.after(4 * CHECK_EVERY);
+                self.read_requests.push(ReadRequest {
+                    reader: Reader::Listing(ticket),
+                    point,
+                    until,
+                });
                 awaited += 1;
             }
         }

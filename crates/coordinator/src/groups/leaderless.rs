@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::reads::stale::accepts_stale;
 use crate::records::Records;
+use crate::state::leading::ListingOutcome;
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::state::phase::{Forwarded, Phase};
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Turn};
@@ -25,11 +26,20 @@ const INQUIRIES_MAX: u8 = 6;
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
     /// Names the request in [`Coordinator::on_verdict`].
-    pub operation: OperationId,
-    /// The point of the read's hash tag.
+    pub reader: Reader,
+    /// The point of the read's hash tag, or the first of the group that is listed.
     pub point: Point,
     /// The verdict is wanted by this time.
     pub until: Instant,
+}
+
+/// What waits for a verdict.
+#[derive(Clone, Copy, Debug)]
+pub enum Reader {
+    /// A read of one hash tag.
+    Operation(OperationId),
+    /// The listing with this ticket, which has read a whole group.
+    Listing(usize),
 }
 
 impl Coordinator {
@@ -38,13 +48,20 @@ impl Coordinator {
         self.read_requests.drain(..)
     }
 
-    /// Executes a read if its hash tag `is_current` in the shard.
+    /// Executes a read or confirms a listing, if the shard `is_current` for it.
     pub fn on_verdict<S: Records, O: Effects>(
         &mut self,
-        id: OperationId,
+        reader: Reader,
         is_current: bool,
         turn: &mut Turn<'_, S, O>,
     ) {
+        let id = match reader {
+            Reader::Operation(id) => id,
+            Reader::Listing(ticket) => {
+                let outcome = ListingOutcome { ticket, is_confirmed: is_current };
+                return self.topology.leading.listings.push(outcome);
+            }
+        };
         let me = Members::from_iter([(self.topology.me, self.topology.boot)]);
         self.with(id, turn, |this, operation, turn| {
             if !matches!(operation.phase, Phase::Inquiring) || operation.task.round_id() != id {
@@ -130,7 +147,7 @@ impl Coordinator {
         let task = &mut operation.task;
         task.begin_round();
         self.read_requests.push(ReadRequest {
-            operation: task.round_id(),
+            reader: Reader::Operation(task.round_id()),
             point: task.asked.point,
             until: now.after(4 * CHECK_EVERY),
         });

@@ -58,7 +58,7 @@ impl HeldSlices {
     ) -> Option<Slice> {
         let Some(coordinator) = cx.engine.coordinator_mut() else { return Some(slice) };
         let since = cx.node.clock.uptime();
-        let awaited_groups = coordinator.confirm_listing(self.0.vacant_key(), since);
+        let awaited_groups = coordinator.confirm_listing(self.0.vacant_key(), cx.now, since);
         if awaited_groups == 0 {
             return Some(slice);
         }

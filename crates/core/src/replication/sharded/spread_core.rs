@@ -70,10 +70,9 @@ impl SpreadCore {
                 cx.engine
                     .coordinate(cx.now, links, |it, turn| it.on_counted(operation, replicas, turn));
             }
-            Order::Verdict { operation, is_current } => {
-                cx.engine.coordinate(cx.now, links, |it, turn| {
-                    it.on_verdict(operation, is_current, turn)
-                });
+            Order::Verdict { reader, is_current } => {
+                cx.engine
+                    .coordinate(cx.now, links, |it, turn| it.on_verdict(reader, is_current, turn));
             }
             Order::DropMetadata => {
                 coordinator(cx.engine).drop_recovery_metadata();

@@ -109,14 +109,17 @@ impl Group {
         Ok(())
     }
 
-    /// Whether the shards have exactly the committed keys at `point`, for a read that has begun before this `round`.
+    /// Whether the shards have exactly the committed keys at `point`, or in the whole group, for a read that has begun before this `round`.
     /// `None` while more members have to reply.
     pub(crate) fn verdict(
         &mut self,
-        point: Point,
+        point: Option<Point>,
         round: u64,
         cx: &mut GroupContext<'_, '_>,
     ) -> Option<bool> {
+        if point.is_none() && self.is_executing() {
+            return self.replica().map(|it| it.is_drained());
+        }
         let Some(own) = self.testimony() else { return Some(false) };
         let Some(applied) = cx.ledger.group(self.key()).progress.data else { return Some(false) };
         if self.is_executing() || self.store().condition() != Condition::default() {
@@ -150,6 +153,7 @@ impl Group {
         let settled = after.min(applied);
         self.inquiry.recent.follow(replica, settled, points, cx.uptime);
         self.inquiry.recent.forget(settled, cx.uptime.saturating_sub(cx.cores.shared.limits.lease));
-        Some(!self.inquiry.recent.concerns(point))
+        let recent = &self.inquiry.recent;
+        Some(!point.map_or_else(|| recent.has_any_after(after), |point| recent.concerns(point)))
     }
 }

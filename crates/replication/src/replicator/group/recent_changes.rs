@@ -78,6 +78,11 @@ impl RecentChanges {
         }
     }
 
+    /// Whether an entry after this `position` changes any key.
+    pub(super) fn has_any_after(&self, position: Position) -> bool {
+        self.changes.back().is_some_and(|change| change.index > position.index)
+    }
+
     pub(super) fn concerns(&self, point: Point) -> bool {
         self.last.contains_key(&None) || self.last.contains_key(&Some(point))
     }

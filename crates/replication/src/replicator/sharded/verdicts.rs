@@ -3,7 +3,7 @@
 use crate::replicator::group::GroupContext;
 use crate::replicator::groups::Groups;
 use crate::shared::Order;
-use ringlane_coordinator::ReadRequest;
+use ringlane_coordinator::{ReadRequest, Reader};
 use ringlane_types::time::Instant;
 
 /// The reads without a verdict. Each belongs to an operation, which bounds them.
@@ -34,15 +34,16 @@ impl Verdicts {
     pub(crate) fn review(&mut self, groups: &mut Groups, cx: &mut GroupContext<'_, '_>) {
         self.round += 1;
         self.reads.retain(
-            |&Read { core, request: ReadRequest { operation, point, until }, round }| {
+            |&Read { core, request: ReadRequest { reader, point, until }, round }| {
                 let group = groups.at(point).key();
+                let tag = matches!(reader, Reader::Operation(_)).then_some(point);
                 let verdict = groups
                     .get_mut(group)
-                    .verdict(point, round, cx)
+                    .verdict(tag, round, cx)
                     .or((until <= cx.now).then_some(false));
                 verdict
                     .inspect(|&is_current| {
-                        cx.cores.order(core, Order::Verdict { operation, is_current })
+                        cx.cores.order(core, Order::Verdict { reader, is_current })
                     })
                     .is_none()
             },
