@@ -280,12 +280,7 @@ impl ClusterManager {
             ManagerEvent::Discovered { seeds, obstacle } => {
                 self.discovered(seeds, obstacle, now, effects);
             }
-            ManagerEvent::LinkLost { node } => {
-                if self.node(node).is_some_and(|known| known.alive) {
-                    self.link_loss_probes.begin(node, now);
-                    self.probe_after_link_loss(now, effects);
-                }
-            }
+            ManagerEvent::LinkLost { node } => self.on_link_lost(node, now, effects),
             ManagerEvent::ConnectionRefused { node, address } => {
                 self.refused(node, address, now, effects)
             }
@@ -338,6 +333,13 @@ impl ClusterManager {
                 self.gossip(MembershipEvent::Leave, now, effects);
                 self.ended = true;
             }
+        }
+    }
+
+    fn on_link_lost(&mut self, node: NodeKey, now: Instant, effects: &mut Vec<ManagerEffect>) {
+        if self.node(node).is_some_and(|known| known.alive) {
+            self.link_loss_probes.begin(node, now);
+            self.probe_after_link_loss(now, effects);
         }
     }
 

@@ -89,10 +89,7 @@ fn all_of_nodes() -> Vec<NodeMessage<'static>> {
             flushed: Flushed::of(Databases::ALL, Version(4)),
             hot: &[],
         },
-        NodeMessage::FlushRequest {
-            ticket: 1,
-            flushed: ringlane_cluster_types::flushed::Flushed::NOTHING,
-        },
+        NodeMessage::FlushRequest { ticket: 1, flushed: Flushed::NOTHING },
         NodeMessage::Memory(ringlane_types::MemoryPressure::Critical),
         NodeMessage::PromiseFloor(Version(7)),
         NodeMessage::SystemClock(ringlane_types::time::Instant::from_millis(7)),
