@@ -46,12 +46,12 @@ fn blocking_tracking_and_transactions_survive_faults() {
 
 fn survive_faults_on_the_log(protocol: Protocol) {
     let count =
-        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 5 } else { 500 });
+        setting("RINGLANE_SIM_SEEDS").unwrap_or(if cfg!(debug_assertions) { 7 } else { 500 });
     let first = setting("RINGLANE_SIM_FIRST").unwrap_or(1);
     let mut total = Coverage::default();
     for_seeds(first, count, |seed| World::run_cluster(seed, protocol), |seen| total.add(&seen));
     println!("{count} seeds: {total:?}");
-    if count >= 5 {
+    if count >= 7 {
         assert_eq!(total.missing(), ["batch"], "only coordinators batch their writes");
     }
 }
