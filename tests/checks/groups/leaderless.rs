@@ -111,7 +111,9 @@ fn no_member_lists_a_deletion_that_a_failover_could_take_back() {
         cluster.simulation.inject(Fault::Crash, lost, 20 * SECOND);
         cluster.simulation.pass(5 * SECOND);
         for command in ["DBSIZE", "KEYS *"] {
-            assert!(is_refused(&mut cluster, 1, command), "{command} without n{lost}");
+            let reply = cluster.try_all(1, [command.into()]).unwrap().remove(0);
+            let is_refused = error_of(&reply).is_some_and(|it| it.starts_with("TRYAGAIN"));
+            assert!(is_refused, "{command} without n{lost}: {reply:?}");
         }
     }
 }

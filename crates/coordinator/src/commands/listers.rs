@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::state::leading::{GroupQuorums, ListingOutcome, Waiter};
+use crate::state::leading::{GroupQuorums, ListingOutcome, ReadRequest, Reader, Waiter};
 use crate::state::topology::Topology;
-use crate::{CHECK_EVERY, Coordinator, ReadRequest, Reader};
+use crate::{CHECK_EVERY, Coordinator};
 use ringlane_cluster::roster::GroupTerm;
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::identity::NodeKey;

@@ -7,13 +7,11 @@ use std::time::Duration;
 
 use crate::reads::stale::accepts_stale;
 use crate::records::Records;
-use crate::state::leading::ListingOutcome;
+use crate::state::leading::{ListingOutcome, ReadRequest, Reader};
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step, Task};
 use crate::state::phase::{Forwarded, Phase};
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, Turn};
-use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::identity::NodeKey;
-use ringlane_ring::Point;
 use ringlane_types::time::Instant;
 
 /// How long a read waits for a leader that sends nothing.
@@ -21,26 +19,6 @@ const PATIENCE: Duration = Duration::from_millis(100);
 
 /// After this many attempts, a read goes to a silent leader after all.
 const INQUIRIES_MAX: u8 = 6;
-
-/// Asks whether this node's replica can serve a strict read.
-#[derive(Clone, Copy, Debug)]
-pub struct ReadRequest {
-    /// Names the request in [`Coordinator::on_verdict`].
-    pub reader: Reader,
-    /// The point of the read's hash tag, or the first of the group that is listed.
-    pub point: Point,
-    /// The verdict is wanted by this time.
-    pub until: Instant,
-}
-
-/// What waits for a verdict.
-#[derive(Clone, Copy, Debug)]
-pub enum Reader {
-    /// A read of one hash tag.
-    Operation(OperationId),
-    /// The listing with this ticket, which has read a whole group.
-    Listing(usize),
-}
 
 impl Coordinator {
     /// Takes the requests for the log. Each needs one call of [`Self::on_verdict`].

@@ -22,6 +22,26 @@ pub struct GroupQuorums {
     pub storing: u8,
 }
 
+/// Asks whether this node's replica can serve a strict read.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadRequest {
+    /// Names the request in [`Coordinator::on_verdict`](crate::Coordinator::on_verdict).
+    pub reader: Reader,
+    /// The point of the read's hash tag, or the first of the group that is listed.
+    pub point: Point,
+    /// The verdict is wanted by this time.
+    pub until: Instant,
+}
+
+/// What waits for a verdict.
+#[derive(Clone, Copy, Debug)]
+pub enum Reader {
+    /// A read of one hash tag.
+    Operation(OperationId),
+    /// The listing with this ticket, which has read a whole group.
+    Listing(usize),
+}
+
 /// What one group has decided about a listing.
 #[derive(Clone, Copy, Debug)]
 pub struct ListingOutcome {
