@@ -47,22 +47,19 @@ use shared_snapshots::{SaveBacklogs, SharedSnapshots};
 use shared_users_file::SharedUsersFile;
 use watchers::Watchers;
 
-pub mod audit;
 pub mod clock;
 pub mod condition;
 pub(crate) mod core_conditions;
 pub mod manager_reports;
 pub mod members;
 pub(crate) mod node_view;
-pub(crate) mod published_stats;
-pub mod quota;
 mod settings;
-pub mod shared_backups;
-pub mod shared_journal;
-pub mod shared_snapshots;
-pub mod shared_users_file;
 pub(crate) mod topology;
-pub(crate) mod watchers;
+
+pub use ringlane_shared::{
+    audit, quota, shared_backups, shared_journal, shared_snapshots, shared_users_file,
+};
+pub(crate) use ringlane_shared::{published_stats, watchers};
 
 /// A node's shared state.
 pub struct SharedNode {

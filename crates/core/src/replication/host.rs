@@ -9,14 +9,12 @@ use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
 use crate::node::manager_reports::ManagerReport;
-use crate::node::shared_journal::SharedJournal;
 use ringlane_cluster::flow::Class;
 use ringlane_cluster::roster::RosterChange;
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
-use ringlane_config::{Config, Fsync};
-use ringlane_journal::{JournalLane, JournalTurn};
+use ringlane_config::Config;
 use ringlane_metrics::faults::Fault;
 use ringlane_replication::host::{self, EventSetting, Host, Journal, Links};
 use ringlane_replication::shared::SharedReplication;
@@ -116,24 +114,5 @@ impl Links for LinkTable {
 
     fn close(&mut self, peer: Peer) {
         self.end_peer(peer);
-    }
-}
-
-impl Journal for SharedJournal {
-    fn append(&self, lane: &mut JournalLane, records: &[u8]) -> u64 {
-        Self::append(self, lane, &JournalTurn { records, ..JournalTurn::default() });
-        if self.syncs_always() { self.queue.handed() } else { 0 }
-    }
-
-    fn syncs_always(&self) -> bool {
-        self.config.fsync == Fsync::Always
-    }
-
-    fn is_full(&self) -> bool {
-        Self::is_full(self)
-    }
-
-    fn await_sync(&self, core: usize) -> u64 {
-        Self::await_sync(self, core)
     }
 }

@@ -23,7 +23,8 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 
 /// The address or user to which a quota applies.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Owner {
+pub enum Owner {
+    /// The clients of one address.
     Address(IpAddr),
     /// A user name and its rate limit: a changed rate starts a fresh account.
     User(Box<[u8]>, Option<NonZeroU32>),
@@ -31,10 +32,14 @@ pub(crate) enum Owner {
 
 /// What a quota limits.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Resource {
+pub enum Resource {
+    /// Open connections.
     Connections,
+    /// TLS handshakes.
     Handshakes,
+    /// Requests.
     Requests,
+    /// Bytes of connection memory.
     Bytes,
 }
 
@@ -43,7 +48,7 @@ const RESOURCES: usize = Resource::Bytes as usize + 1;
 /// The usage of all owners. Holds at most twice as many owners as are connected or ahead of their
 /// rate.
 #[derive(Default)]
-pub(crate) struct Quotas(Mutex<Owners>);
+pub struct Quotas(Mutex<Owners>);
 
 #[derive(Default)]
 struct Owners {
@@ -69,13 +74,13 @@ pub struct QuotaShare {
 
 impl Quotas {
     /// Forgets the requests that have been counted against rates.
-    pub(crate) fn forgive_rates(&self) {
+    pub fn forgive_rates(&self) {
         let owners = self.0.lock().expect("a panic ends the process");
         owners.usage.values().for_each(|usage| usage.earned_at.store(0, Relaxed));
     }
 
     /// Counts a connection of `owner`, unless it has `max` already.
-    pub(crate) fn join(&self, owner: Owner, max: Option<u32>, now: Instant) -> Option<QuotaShare> {
+    pub fn join(&self, owner: Owner, max: Option<u32>, now: Instant) -> Option<QuotaShare> {
         let mut owners = self.0.lock().expect("a panic ends the process");
         if owners.usage.len() >= 2 * owners.kept.max(OWNERS_KEPT) {
             let is_ahead = |usage: &Usage| usage.earned_at.load(Relaxed) > nanos(now);
@@ -90,7 +95,7 @@ impl Quotas {
 
 impl QuotaShare {
     /// Sets the connection's usage. False if the usage grew and the owner now exceeds `max`.
-    pub(crate) fn set(&mut self, resource: Resource, amount: u64, max: Option<u64>) -> bool {
+    pub fn set(&mut self, resource: Resource, amount: u64, max: Option<u64>) -> bool {
         let before = std::mem::replace(&mut self.own[resource as usize], amount);
         if amount == before {
             return true;
@@ -101,13 +106,13 @@ impl QuotaShare {
     }
 
     /// The total usage of the owner's connections.
-    pub(crate) fn total(&self, resource: Resource) -> u64 {
+    pub fn total(&self, resource: Resource) -> u64 {
         self.usage.amounts[resource as usize].load(Relaxed)
     }
 
     /// Counts requests against a `rate` per second. Returns when the connection may make more:
     /// after all requests counted earlier, so an owner's connections take turns.
-    pub(crate) fn spend(&self, requests: u64, rate: NonZeroU32, now: Instant) -> Instant {
+    pub fn spend(&self, requests: u64, rate: NonZeroU32, now: Instant) -> Instant {
         let cost = requests * 1000 * NANOS_PER_MILLI / u64::from(rate.get());
         self.usage.earned_at.fetch_max(nanos(now), Relaxed);
         self.usage.earned_at.fetch_add(cost, Relaxed);
@@ -131,18 +136,24 @@ fn nanos(at: Instant) -> u64 {
 
 /// One connection's shares in quotas.
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
-    pub(crate) address: Option<QuotaShare>,
-    pub(crate) user: Option<UserShare>,
+pub struct Meter {
+    /// The share of the client's address.
+    pub address: Option<QuotaShare>,
+    /// The share of its user.
+    pub user: Option<UserShare>,
     /// No request begins before this.
-    pub(crate) due: Instant,
+    pub due: Instant,
 }
 
+/// A connection's part in the quotas of its user.
 #[derive(Debug)]
-pub(crate) struct UserShare {
-    pub(crate) name: Box<[u8]>,
-    pub(crate) share: QuotaShare,
-    pub(crate) rate: Option<NonZeroU32>,
+pub struct UserShare {
+    /// The user's name.
+    pub name: Box<[u8]>,
+    /// Counts the connection.
+    pub share: QuotaShare,
+    /// The user's limit of requests per second.
+    pub rate: Option<NonZeroU32>,
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use ringlane_config::{Fsync, JournalConfig};
 use ringlane_journal::full_disk::FullDisk;
 use ringlane_journal::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
 use ringlane_metrics::stats::persistence::JournalStatus;
+use ringlane_replication::host::Journal;
 
 /// Queued bytes at which the writer is woken early.
 const GROUP_BYTES: u64 = 512 << 10;
@@ -178,5 +179,24 @@ impl SharedJournal {
     /// The writer's counters.
     pub fn counted(&self) -> MutexGuard<'_, JournalStatus> {
         self.counted.lock().expect(POISON)
+    }
+}
+
+impl Journal for SharedJournal {
+    fn append(&self, lane: &mut JournalLane, records: &[u8]) -> u64 {
+        Self::append(self, lane, &JournalTurn { records, ..JournalTurn::default() });
+        if self.syncs_always() { self.queue.handed() } else { 0 }
+    }
+
+    fn syncs_always(&self) -> bool {
+        self.config.fsync == Fsync::Always
+    }
+
+    fn is_full(&self) -> bool {
+        Self::is_full(self)
+    }
+
+    fn await_sync(&self, core: usize) -> u64 {
+        Self::await_sync(self, core)
     }
 }

@@ -17,17 +17,18 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 
 /// The watchers of a node.
 #[derive(Default)]
-pub(crate) struct Watchers {
+pub struct Watchers {
     all: Mutex<Vec<Arc<Watcher>>>,
     /// Counts changes of the list. While there are no watchers, a turn reads nothing else.
     revision: AtomicU64,
 }
 
 /// A client of `watch` or `MONITOR`.
-pub(crate) struct Watcher {
-    pub(crate) filter: Arc<WatchFilter>,
+pub struct Watcher {
+    /// The lines that it wants.
+    pub filter: Arc<WatchFilter>,
     /// The core of the watcher's connection.
-    pub(crate) core: u32,
+    pub core: u32,
     /// Whole lines, oldest first.
     waiting: Mutex<VecDeque<Vec<u8>>>,
     waiting_bytes: AtomicUsize,
@@ -35,7 +36,7 @@ pub(crate) struct Watcher {
 
 impl Watchers {
     /// Adds a watcher, unless there are too many.
-    pub(crate) fn add(&self, filter: WatchFilter, core: u32) -> Option<Arc<Watcher>> {
+    pub fn add(&self, filter: WatchFilter, core: u32) -> Option<Arc<Watcher>> {
         let mut all = self.all();
         if all.len() == WATCHERS_MAX {
             return None;
@@ -46,28 +47,32 @@ impl Watchers {
         all.last().cloned()
     }
 
-    pub(crate) fn remove(&self, watcher: &Arc<Watcher>) {
+    /// Ends a watch.
+    pub fn remove(&self, watcher: &Arc<Watcher>) {
         self.all().retain(|other| !Arc::ptr_eq(other, watcher));
         self.revision.fetch_add(1, Ordering::SeqCst);
     }
 
+    /// Changes whenever a watcher comes or goes.
     #[inline]
-    pub(crate) fn revision(&self) -> u64 {
+    pub fn revision(&self) -> u64 {
         self.revision.load(Ordering::Acquire)
     }
 
-    pub(crate) fn all(&self) -> MutexGuard<'_, Vec<Arc<Watcher>>> {
+    /// All watchers of the node.
+    pub fn all(&self) -> MutexGuard<'_, Vec<Arc<Watcher>>> {
         self.all.lock().expect("a panic ends the process")
     }
 }
 
 impl Watcher {
-    pub(crate) fn has_capacity(&self) -> bool {
+    /// Whether its queue takes more lines.
+    pub fn has_capacity(&self) -> bool {
         self.waiting_bytes.load(Ordering::Relaxed) < WAITING_BYTES_MAX
     }
 
     /// Adds lines. True if the queue was empty, so the watcher's core may be asleep.
-    pub(crate) fn push(&self, lines: Vec<u8>) -> bool {
+    pub fn push(&self, lines: Vec<u8>) -> bool {
         let mut waiting = self.waiting();
         self.waiting_bytes.fetch_add(lines.capacity(), Ordering::Relaxed);
         waiting.push_back(lines);
@@ -75,7 +80,7 @@ impl Watcher {
     }
 
     /// Takes the oldest lines.
-    pub(crate) fn pop(&self) -> Option<Vec<u8>> {
+    pub fn pop(&self) -> Option<Vec<u8>> {
         let lines = self.waiting().pop_front()?;
         self.waiting_bytes.fetch_sub(lines.capacity(), Ordering::Relaxed);
         Some(lines)

@@ -17,7 +17,7 @@ const PUBLISHED_FOR: Duration = Duration::from_secs(60);
 
 /// The latest statistics of the cores.
 #[derive(Default)]
-pub(crate) struct PublishedStats {
+pub struct PublishedStats {
     wanted_until_millis: AtomicU64,
     /// The cores that have published, in ascending order, and their statistics.
     cores: Mutex<(Vec<u32>, Vec<CoreStats>)>,
@@ -28,11 +28,13 @@ impl PublishedStats {
         self.cores.lock().expect("a panic ends the process")
     }
 
-    pub(crate) fn are_wanted(&self, now: Instant) -> bool {
+    /// Whether a script has asked for the statistics lately.
+    pub fn are_wanted(&self, now: Instant) -> bool {
         now.as_millis() < self.wanted_until_millis.load(Relaxed)
     }
 
-    pub(crate) fn publish(&self, core: u32, stats: CoreStats) {
+    /// Replaces the statistics of `core`.
+    pub fn publish(&self, core: u32, stats: CoreStats) {
         let (numbers, all) = &mut *self.cores();
         match numbers.binary_search(&core) {
             Ok(place) => all[place] = stats,
@@ -44,7 +46,7 @@ impl PublishedStats {
     }
 
     /// Calls `render` with the statistics of all `count` cores, once they are there.
-    pub(crate) fn read<T>(
+    pub fn read<T>(
         &self,
         count: usize,
         now: Instant,
