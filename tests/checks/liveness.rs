@@ -95,13 +95,14 @@ impl Check for Liveness {
     }
 
     fn case_count(&self) -> u64 {
-        18
+        20
     }
 
     fn generate(&self, number: u64, random: &mut Random) -> Case<Setup, Step> {
         let other = random.random_range(1..3);
         let faults = [
             Fault::HungDisk,
+            Fault::FullDisk,
             Fault::SlowDisk(random.random_range(50..500)),
             Fault::Stall,
             Fault::Pause,

@@ -22,19 +22,22 @@ enum Past {
     /// Each member has been stopped and started in turn.
     RollingRestart,
     PowerCut,
+    /// All nodes have gone back to a backup, from before a rolling restart.
+    Restored,
 }
 
 /// Forms a cluster with a past that the `seed` chooses.
 #[track_caller]
 pub fn form(seed: u64, shape: Shape) -> Simulation {
-    use Past::{Finalized, Grown, New, PowerCut, Recovered, RollingRestart};
+    use Past::{Finalized, Grown, New, PowerCut, Recovered, Restored, RollingRestart};
     let can_migrate = shape.has_groups && shape.has_disk();
     // The checks derive other choices from the low bits.
-    let past = match [New, Finalized, Grown, Recovered, RollingRestart, PowerCut]
-        [(seed >> 32) as usize % 6]
+    let past = match [New, Finalized, Grown, Recovered, RollingRestart, PowerCut, Restored]
+        [(seed >> 32) as usize % 7]
     {
         _ if shape.replicated_log.is_none() => New,
         Finalized | Grown if !can_migrate => New,
+        Restored if !shape.has_disk() => New,
         past => past,
     };
     past.live(seed, shape).unwrap_or_else(|error| panic!("after the past {past:?}: {error}"))
@@ -73,16 +76,24 @@ impl Past {
                 simulation.pass(SECOND);
                 simulation.start(lost);
             }
-            Self::RollingRestart => {
-                for node in 0..members {
-                    simulation.inject(Fault::Restart, node, SECOND);
-                    settle(&mut simulation)?;
-                }
+            Self::RollingRestart => restart_each(&mut simulation)?,
+            Self::Restored => {
+                simulation.pass(2 * SECOND);
+                let backup = simulation.back_up();
+                restart_each(&mut simulation)?;
+                simulation.restore(backup);
             }
             Self::PowerCut => cut_power(&mut simulation)?,
         }
         settle(&mut simulation).map(|()| simulation)
     }
+}
+
+fn restart_each(simulation: &mut Simulation) -> Result<(), String> {
+    (0..simulation.shape.nodes).try_for_each(|node| {
+        simulation.inject(Fault::Restart, node, SECOND);
+        settle(simulation)
+    })
 }
 
 fn cut_power(simulation: &mut Simulation) -> Result<(), String> {

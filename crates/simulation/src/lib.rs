@@ -16,5 +16,5 @@ mod shape;
 
 pub use connection::{Connection, ReplyReader, encode};
 pub use node::SimNode;
-pub use scheduler::{Fault, PATIENCE, Simulation, TICK};
+pub use scheduler::{Backup, Fault, PATIENCE, Simulation, TICK};
 pub use shape::{FIRST_PORT, OPERATION_TIMEOUT, Shape};

@@ -17,7 +17,7 @@ use crate::control::Control;
 use crate::node::{Host, SimNode};
 use crate::shape::Shape;
 use faults::ActiveFault;
-pub use faults::Fault;
+pub use faults::{Backup, Fault};
 use membership::Delivery;
 
 /// The resolution of the virtual clock, and so the least duration of a turn.

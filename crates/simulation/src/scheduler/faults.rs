@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use ringlane_testing::network::ConnectionId;
-use ringlane_testing::power_cuts::Chance;
+use ringlane_testing::power_cuts::{Chance, FaultyDisk};
 
 use super::Simulation;
 use crate::SimNode;
@@ -29,6 +29,8 @@ pub enum Fault {
     HungDisk,
     /// Each sync takes this many milliseconds.
     SlowDisk(u64),
+    /// The log of a cluster node cannot be written. The node exits, and starts again when the disk has space.
+    FullDisk,
     /// The power fails, and the node restarts with what its disk has kept, if it has one.
     Crash,
     /// A member gets `SIGTERM`, and starts again once it has exited.
@@ -36,6 +38,9 @@ pub enum Fault {
     /// The system clock is ahead by this many seconds. A restart corrects it.
     ClockStep(i64),
 }
+
+/// The disks of all nodes at one moment.
+pub struct Backup(Vec<FaultyDisk>);
 
 /// A fault that has yet to end.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +53,8 @@ pub(super) struct ActiveFault {
 impl ActiveFault {
     /// When it ends, unless that depends on a node's exit.
     pub(super) fn end(&self, nodes: &[Option<SimNode>]) -> Option<Duration> {
-        (self.fault != Fault::Restart || nodes[self.node].is_none()).then_some(self.until)
+        let awaits_exit = matches!(self.fault, Fault::Restart | Fault::FullDisk);
+        (!awaits_exit || nodes[self.node].is_none()).then_some(self.until)
     }
 }
 
@@ -75,6 +81,13 @@ impl Simulation {
             Fault::HungDisk => self.node(at).delay_syncs(length, until),
             Fault::SlowDisk(millis) => {
                 self.node(at).delay_syncs(Duration::from_millis(millis), until)
+            }
+            Fault::FullDisk => {
+                self.node(at).delay_syncs(length, until);
+                self.node(at).control().leaves_at = Some(self.net.now());
+                let node = &self.node(at).state;
+                node.journal.as_ref().expect("it has a disk").is_failing.store(true, Relaxed);
+                node.stop();
             }
             Fault::Crash => self.crash(at),
             Fault::Restart => {}
@@ -118,13 +131,30 @@ impl Simulation {
         self.hosts[at].disk = Default::default();
     }
 
+    /// Copies the disks of all nodes, as snapshots of their volumes would.
+    pub fn back_up(&mut self) -> Backup {
+        let copy =
+            |host: &crate::node::Host| host.disk.after_power_cut(&mut Chance(self.random.random()));
+        Backup(self.hosts.iter().map(copy).collect())
+    }
+
+    /// Cuts the power of all nodes, and starts them with the disks of a `backup`.
+    pub fn restore(&mut self, backup: Backup) {
+        (0..self.nodes.len()).for_each(|node| self.crash(node));
+        self.pass(Duration::from_secs(1));
+        for (node, disk) in backup.0.into_iter().enumerate() {
+            self.hosts[node].disk = disk;
+            self.start(node);
+        }
+    }
+
     pub(super) fn end_due_faults(&mut self) {
         let now = self.net.now();
         let is_due = |it: &mut ActiveFault| it.end(&self.nodes).is_some_and(|end| end <= now);
         for ended in Vec::from_iter(self.faults.extract_if(.., is_due)) {
             self.trace(|| format!("{:?} at n{} ends", ended.fault, ended.node));
             match ended.fault {
-                Fault::Crash | Fault::Restart => self.start(ended.node),
+                Fault::Crash | Fault::Restart | Fault::FullDisk => self.start(ended.node),
                 Fault::ClockStep(_) => self.shift_clock(ended.node, 0),
                 Fault::Partition | Fault::Cut(_) | Fault::OneWay(_) => self.apply_cuts(),
                 Fault::Stall | Fault::Pause | Fault::Reset => {}
