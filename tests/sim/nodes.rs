@@ -52,6 +52,13 @@ fn survive_faults_on_the_log(protocol: Protocol) {
     for_seeds(first, count, |seed| World::run_cluster(seed, protocol), |seen| total.add(&seen));
     println!("{count} seeds: {total:?}");
     if count >= 7 {
+        // Some features occur only with a few seeds, and any change of the timing moves them to others.
+        for seed in first + count..first + count + 30 {
+            if total.missing() == ["batch"] {
+                break;
+            }
+            for_seeds(seed, 1, |seed| World::run_cluster(seed, protocol), |seen| total.add(&seen));
+        }
         assert_eq!(total.missing(), ["batch"], "only coordinators batch their writes");
     }
 }
