@@ -458,11 +458,12 @@ fn announce(node: &Node) {
     let scheme = if is_encrypted { "https" } else { "http" };
     let console = config.admin.map(|address| format!("; console at {scheme}://{address}/"));
     log::info!(kind = "ready";
-        "ringlane {} ready on {}: {cores} core{}, {} MiB{}",
+        "ringlane {} ready on {}: {cores} core{}, {} MiB, set-up {}{}",
         env!("CARGO_PKG_VERSION"),
         addresses.join(", "),
         if cores == 1 { "" } else { "s" },
         config.memory_bytes >> 20,
+        config.mode().set_up(),
         console.unwrap_or_default()
     );
     match node.tls.as_deref().map(Tls::expiry) {

@@ -78,12 +78,18 @@ pub fn check(config: &Config, notes: &[String], host: &HostFacts) -> Result<(), 
     let config = &mut config.clone();
     let fallback = back_end::choose(config);
     print(&describe(config));
+    print(&format!("set-up: {}\n", config.mode().set_up()));
     let rdb = config.snapshots.as_ref().and_then(|it| rdb_advice(&it.directory));
     for note in notes.iter().chain(&unchanged).chain(&fallback).chain(&rdb) {
         print(&format!("note: {}\n", printable(note)));
     }
     if let Some(tls) = &config.tls {
-        print(&format!("TLS certificates are valid until {}\n", Tls::load(tls)?.expiry()));
+        let expiry = Tls::load(tls)?.expiry();
+        if expiry.has_passed() {
+            let remedy = "renew it, with `ringlane init renew` if `init` has issued it";
+            return Err(format!("a TLS certificate expired at {expiry}: {remedy}").into());
+        }
+        print(&format!("TLS certificates are valid until {expiry}\n"));
     }
     if let Some(RunningNode { pid, .. }) = running {
         let advice = "stop it before you start one with these settings";

@@ -49,7 +49,11 @@ fn a_killed_node_returns_and_ctrl_c_leaves_nothing() {
     let mut demo = Demo::start("demo-restart");
     wait_for("a key of the load", || demo.connect(0).ask("get demo:0").starts_with("VALUE"));
     assert_eq!(http::ask(&mut demo.connect(3), "GET /", "", b"").status, 200);
-    demo.connect(0).store("greeting", b"hello");
+    demo.connect(0).store("from", b"hello");
+    // Only a store renames a key to one with another hash tag.
+    let mut client = demo.connect(1);
+    client.send(&ringlane_harness::resp::command(&["RENAME", "from", "greeting"]));
+    assert_eq!(client.line(), "+OK");
 
     signal(demo.pid_after("kill -9 "), "KILL");
     demo.process.wait_for_log("node c is down");

@@ -114,6 +114,7 @@ fn a_store_survives_a_crash_of_all_nodes_and_takes_another_host() {
     assert!(steps.contains(&format!("Add \"{d}:7000\" to `join`")), "{steps}");
     let _added = work.start("d");
     work.wait_for_reply(&status, "4 of 4 alive");
+    work.wait_for_reply(&status, "spares: d\nkeys: 1\nset-up: store\n");
     work.wait_for_reply(&format!("get job --address {d}:11211"), "1");
 }
 
@@ -162,6 +163,90 @@ fn a_node_on_ipv6_serves_and_a_renewed_certificate_is_trusted() {
     let _node = work.start("::1");
     work.wait_for_reply(&format!("set key 1 --address [::1]:{port}"), "stored");
     work.wait_for_reply(&format!("health --admin [::1]:{admin}"), "ok");
+}
+
+#[test]
+fn each_set_up_is_written_under_its_name_and_has_no_weak_setting() {
+    for (command, hosts, set_up) in [
+        ("single", 1, "single"),
+        ("single --data-dir data", 1, "single"),
+        ("cache", 3, "cache"),
+        ("store", 3, "store"),
+        ("sharded-store", 4, "sharded-store"),
+    ] {
+        let work = Workspace::new(&format!("names-{}", command.len()));
+        let hosts = Vec::from_iter((0..hosts).map(|_| loopback().to_string()));
+        work.run(&format!("init {command} {} --memory 64MiB", hosts.join(",")));
+        let report = work.run(&format!("check --config ringlane-setup/{}/ringlane.toml", hosts[0]));
+        assert!(report.contains(&format!("\nset-up: {set_up}\n")), "{report}");
+        let _node = work.start(&hosts[0]);
+        let stats = format!("stats cluster --admin {}:9150", hosts[0]);
+        work.wait_for_reply(&stats, set_up);
+        assert!(!work.client(&stats).unwrap().contains("warning"), "{command}");
+        fs::remove_dir_all(work.path("")).unwrap();
+    }
+}
+
+#[test]
+fn a_renewal_replaces_only_the_certificate_and_a_running_node_takes_it() {
+    let (work, host) = (Workspace::new("renew"), loopback());
+    work.run(&format!("init store a={host} --memory 64MiB"));
+    let _node = work.start("a");
+    work.wait_for_reply(&format!("set job 1 --address {host}:11211"), "stored");
+    let before = files(&work.0);
+    work.refuses("init renew b", "is not among the hosts");
+    assert!(work.run("init renew").contains("needs no restart"));
+    let after = files(&work.0);
+    let is_data = |path: &&PathBuf| path.starts_with(work.path("a/data"));
+    let changed =
+        after.keys().filter(|path| !is_data(path) && before.get(*path) != after.get(*path));
+    assert_eq!(Vec::from_iter(changed), [&work.path("a/cert.pem"), &work.path("a/key.pem")]);
+    assert!(work.path("a/data/lock").exists());
+    work.wait_for_reply(&format!("get job --address {host}:11211"), "1");
+}
+
+#[test]
+fn a_check_fails_once_the_certificate_has_expired() {
+    let work = Workspace::new("expired");
+    work.run(&format!("init single a={} --memory 64MiB", loopback()));
+    let clock = ringlane_harness::ShiftedClock::ahead_by(20 * 365 * 86_400);
+    let prefix = clock.prefix();
+    let mut check = ringlane_by(&prefix.each_ref().map(String::as_str));
+    let output =
+        check.args(["check", "--config"]).arg(work.path("a/ringlane.toml")).output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("certificate expired"), "{output:?}");
+}
+
+#[test]
+fn a_leading_tilde_is_the_home_directory_unless_that_path_exists() {
+    let work = Workspace::new("tilde");
+    let home = work.0.join("home");
+    fs::create_dir(&home).unwrap();
+    let run = |line: &str| {
+        stdout(
+            ringlane()
+                .args(line.split(' '))
+                .env("HOME", &home)
+                .current_dir(&work.0)
+                .output()
+                .unwrap(),
+        )
+    };
+    run("init store a=10.0.0.1 --dir=~/setup --data-dir=~/data");
+    let settings = fs::read_to_string(home.join("setup/a/ringlane.toml")).unwrap();
+    assert!(settings.contains(&format!("log-dir = \"{}/data\"", home.display())), "{settings}");
+    let port = free_port();
+    fs::write(home.join("node.toml"), "log-dir = '~/data'").unwrap();
+    for source in ["--log-dir=~/data", "--config=~/node.toml"] {
+        let is_at_home =
+            || run(&format!("check -m 64 -t 1 -p {port} {source}")).contains("home/data");
+        assert!(is_at_home() && !work.0.join("~").exists(), "{source}");
+        // An earlier release has kept its data there.
+        fs::create_dir_all(work.0.join("~/data")).unwrap();
+        assert!(!is_at_home(), "{source}");
+        fs::remove_dir_all(work.0.join("~")).unwrap();
+    }
 }
 
 #[test]
@@ -220,6 +305,9 @@ fn bad_input_is_refused_and_leaves_no_file() {
     for (arguments, words) in [
         ("store", "is missing"),
         ("store 10.0.0.1 10.0.0.2", "give three hosts"),
+        ("single 10.0.0.1 10.0.0.2", "has one host"),
+        ("sharded-store 10.0.0.1", "three hosts or more"),
+        ("renew", "cannot open"),
         ("cache ../x", "is not a host"),
         ("cache a\"b", "is not a host"),
         ("cache a..b", "is not a host"),

@@ -15,3 +15,4 @@ mod release;
 mod script;
 mod settings_files;
 mod stored_data;
+mod variables;

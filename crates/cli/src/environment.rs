@@ -16,10 +16,22 @@ use super::{CliError, redis};
 const PREFIX: &str = "RINGLANE_";
 /// The variables of the systemd units, the sidecar, the clients, the build and the tests, without
 /// the prefix. A final underscore stands for all names that begin so.
-const OF_TOOLS: &str = "FLAGS STORE_ URL BUILD_COMMIT \
+const OF_TOOLS: &str = "FLAGS IGNORE STORE_ URL BUILD_COMMIT \
     ATTACK ATTACK_ BINARY CALLGRIND_OUTPUT CHECK_ CLIENTS CONSERVATION_SECONDS EMBEDDED_PORT \
     FAULT_SECONDS FIGURES FUNCTION INSTRUCTIONS KILLS PREVIOUS RECORD RENEW REQUIRE SCALE SEED SIM_ \
     TEST_ TRANSCRIPT TRANSCRIPT_ TURN_MICROS VALKEY";
+
+/// Lists variables that a program has for purposes of its own, with or without the prefix.
+const IGNORE: &str = "RINGLANE_IGNORE";
+/// The aliases that 0.2.0 ignored, and whose names are so common that they may be meant for something else.
+const DOUBTFUL: [&str; 2] = ["RINGLANE_DIR", "RINGLANE_SAVE"];
+
+/// The value of a variable of this process, unless [`IGNORE`] lists it.
+pub(crate) fn variable(name: &str) -> Option<OsString> {
+    let ignored = std::env::var(IGNORE).unwrap_or_default();
+    let is_it = |it: &str| it == name || name.strip_prefix(PREFIX) == Some(it);
+    std::env::var_os(name).filter(|_| !ignored.split([',', ' ']).any(is_it))
+}
 
 /// Looks up a variable.
 pub(crate) type Variables<'v> = &'v dyn Fn(&str) -> Option<OsString>;
@@ -112,6 +124,16 @@ pub(crate) fn read(
             (ValueForm::Switch, "0" | "no" | "off") => settings.set(setting, "false"),
             (_, text) => settings.set(setting, text),
         };
+        if DOUBTFUL.contains(&&*name) {
+            notes.push(match outcome {
+                Ok(()) => format!(
+                    "{name} sets --{}: write {first_name} if that is meant, or else set {IGNORE}={name}",
+                    setting.name
+                ),
+                Err(reason) => format!("{name} has no effect: it stands for --{}, but {reason}", setting.name),
+            });
+            continue;
+        }
         outcome.map_err(|reason| {
             let is_secret = setting.form() == ValueForm::Password;
             let shown = if is_secret { "...".into() } else { printable(&text) };

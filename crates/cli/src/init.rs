@@ -1,7 +1,7 @@
 //! `ringlane init`: writes the configuration, secrets and certificates of a node or a cluster.
 //!
 //! ```text
-//! init.toml, ca.key                        only for `init add`; never copied to a host
+//! init.toml, ca.key                        only for `init add` and `renew`; never copied to a host
 //! ca.pem, cluster.key, users.toml, login   the same on all hosts
 //! HOST/                                    those four, ringlane.toml, cert.pem and key.pem
 //! ```
@@ -19,8 +19,8 @@ use ringlane_sys::users_file::hash_password;
 use rustls::crypto::aws_lc_rs::default_provider;
 use zeroize::Zeroizing;
 
-use crate::CliError;
 use crate::transfer::new_file::NewFile;
+use crate::{CliError, home};
 use authority::Authority;
 use host::Host;
 use new_directory::NewDirectory;
@@ -60,17 +60,21 @@ pub(crate) struct InitArguments {
 /// The subcommands of `ringlane init`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum InitCommand {
-    /// For data that can be loaded again: eviction, nothing on disk, one copy of each key
-    Cache(SetupArguments),
-    /// For sessions, queues and locks: no eviction, a write-ahead log and, in a cluster, three copies
-    Store {
+    /// One node, in place of one Redis or memcached. It evicts keys unless it has --data-dir
+    Single {
         #[command(flatten)]
         setup: SetupArguments,
-        /// Where each node keeps its data; a relative path starts at its configuration file
-        /// [default: /var/lib/ringlane, or data on loopback]
+        /// Keep every write on disk in this directory, and evict nothing; a relative path starts at
+        /// the configuration file
         #[arg(long, value_name = "DIR")]
         data_dir: Option<String>,
     },
+    /// For data that can be loaded again: eviction, nothing on disk, one copy of each key
+    Cache(SetupArguments),
+    /// For sessions, queues and locks: no eviction, a write-ahead log and, in a cluster, three copies
+    Store(StoreArguments),
+    /// A store for more data than one host holds: groups of keys, each with three copies and a leader
+    ShardedStore(StoreArguments),
     /// Write the directory of one more host, with the CA and the secrets of an earlier `init`
     Add {
         /// An IP address, a host name, or NAME=ADDRESS
@@ -79,6 +83,25 @@ pub(crate) enum InitCommand {
         #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
         dir: PathBuf,
     },
+    /// Issue new certificates with the CA of an earlier `init`, and change no other file
+    Renew {
+        /// The names of the hosts [default: all]
+        #[arg(value_name = "HOST", value_delimiter = ',')]
+        hosts: Vec<Host>,
+        /// The directory that `ringlane init` has created
+        #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
+        dir: PathBuf,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct StoreArguments {
+    #[command(flatten)]
+    setup: SetupArguments,
+    /// Where each node keeps its data; a relative path starts at its configuration file
+    /// [default: /var/lib/ringlane, or data on loopback]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -114,7 +137,14 @@ struct SharedFile {
 pub(crate) fn run(arguments: InitArguments) -> Result<String, CliError> {
     match arguments.command {
         Some(InitCommand::Cache(setup)) => create(setup, Purpose::Cache, None),
-        Some(InitCommand::Store { setup, data_dir }) => create(setup, Purpose::Store, data_dir),
+        Some(InitCommand::Single { setup, .. }) if setup.hosts.len() > 1 => {
+            Err("a single node has one host: use cache, store or sharded-store for several".into())
+        }
+        Some(InitCommand::Single { setup, data_dir: None }) => create(setup, Purpose::Cache, None),
+        Some(InitCommand::Single { setup, data_dir }) => create(setup, Purpose::Store, data_dir),
+        Some(InitCommand::Store(it)) => create(it.setup, Purpose::Store, it.data_dir),
+        Some(InitCommand::ShardedStore(it)) => create(it.setup, Purpose::ShardedStore, it.data_dir),
+        Some(InitCommand::Renew { hosts, dir }) => renew(&hosts, &dir),
         Some(InitCommand::Add { host, dir }) => add(&host, &dir),
         None => from_redis::run(arguments.from),
     }
@@ -127,6 +157,8 @@ fn create(
     data_dir: Option<String>,
 ) -> Result<String, String> {
     let SetupArguments { hosts, dir, memory, port, admin_port, cluster_port } = setup;
+    let data_dir = data_dir.map(|it| home::expand_text(&it, Path::new(""))).transpose();
+    let data_dir = data_dir.map_err(|why| format!("--data-dir {why}"))?;
     let plan = Plan {
         purpose,
         cluster_name: format!("ringlane-{}", *random_hex(4)?),
@@ -158,28 +190,73 @@ fn create(
     Ok(next_steps::after_create(&plan, &dir))
 }
 
-fn add(host: &Host, dir: &Path) -> Result<String, String> {
+/// Locks the directory of an earlier `init` until the file is closed, and reads its plan.
+fn open(dir: &Path) -> Result<(File, Plan), String> {
     let lock = File::open(dir).and_then(|it| it.lock().map(|()| it));
-    let _lock = lock.map_err(|error| {
+    let lock = lock.map_err(|error| {
         let name = shown(dir);
         format!("cannot open {name} ({error}): give --dir the directory of an earlier `init`")
     })?;
-    let read = |name: &str| {
-        let path = dir.join(name);
-        match secret_file::read(&path, FILE_BYTES_MAX) {
-            Ok(contents) if contents.len() <= FILE_BYTES_MAX => Ok(contents),
-            Ok(_) => Err(format!("{} is longer than {FILE_BYTES_MAX} bytes", shown(&path))),
-            Err(why) => Err(format!("{} {why}", shown(&path))),
-        }
+    let plan = Plan::from_toml(&read_file(dir, PLAN)?);
+    Ok((lock, plan.map_err(|why| format!("{} is not valid: {why}", shown(&dir.join(PLAN))))?))
+}
+
+fn read_file(dir: &Path, name: &str) -> Result<Zeroizing<Vec<u8>>, String> {
+    let path = dir.join(name);
+    match secret_file::read(&path, FILE_BYTES_MAX) {
+        Ok(contents) if contents.len() <= FILE_BYTES_MAX => Ok(contents),
+        Ok(_) => Err(format!("{} is longer than {FILE_BYTES_MAX} bytes", shown(&path))),
+        Err(why) => Err(format!("{} {why}", shown(&path))),
+    }
+}
+
+fn replace_file(path: &Path, text: &str) -> Result<(), String> {
+    let write = |mut new: NewFile| {
+        new.file.write_all(text.as_bytes())?;
+        new.commit()
     };
-    let plan_path = dir.join(PLAN);
-    let plan = Plan::from_toml(&read(PLAN)?);
-    let mut plan = plan.map_err(|why| format!("{} is not valid: {why}", shown(&plan_path)))?;
+    NewFile::create(path).and_then(write).map_err(|error| unwritable(path, &error))
+}
+
+fn renew(wanted: &[Host], dir: &Path) -> Result<String, String> {
+    let (_lock, plan) = open(dir)?;
+    let find = |host: &Host| {
+        let known = plan
+            .hosts
+            .iter()
+            .find(|it| it.name() == host.name() && (host.address().is_none() || *it == host));
+        known.cloned().ok_or_else(|| {
+            let names = Vec::from_iter(plan.hosts.iter().map(Host::to_string)).join(", ");
+            format!("{host} is not among the hosts of {}: those are {names}", shown(dir))
+        })
+    };
+    let wanted = if wanted.is_empty() { &plan.hosts } else { wanted };
+    let hosts = wanted.iter().map(find).collect::<Result<Vec<_>, _>>()?;
+    let authority = Authority::load(&read_file(dir, CA_KEY)?, &read_file(dir, CA_CERTIFICATE)?)?;
+    if let Some(host) = hosts.iter().find(|it| !dir.join(it.name()).is_dir()) {
+        let path = shown(&dir.join(host.name()));
+        return Err(format!("{path} is missing: write it again with `ringlane init add {host}`"));
+    }
+    for host in &hosts {
+        let issued = authority.issue(host)?;
+        replace_file(&dir.join(host.name()).join("key.pem"), &issued.key)?;
+        replace_file(&dir.join(host.name()).join("cert.pem"), &issued.certificate)?;
+    }
+    Ok(next_steps::after_renew(&plan, dir, &hosts))
+}
+
+fn add(host: &Host, dir: &Path) -> Result<String, String> {
+    let (_lock, mut plan) = open(dir)?;
+    let read = |name: &str| read_file(dir, name);
     let is_new = plan.add(host)?;
     check(&plan)?;
     let path = dir.join(host.name());
     if path.symlink_metadata().is_ok() {
-        return Err(format!("{} exists already: to write it again, move it away", shown(&path)));
+        let name = shown(&path);
+        return Err(format!(
+            "{name} exists already, and may hold the node's data: `ringlane init renew` replaces \
+             only its certificate"
+        ));
     }
     let authority = Authority::load(&read(CA_KEY)?, &read(CA_CERTIFICATE)?)?;
     let names = [CA_CERTIFICATE, USERS, LOGIN].into_iter();
@@ -188,11 +265,7 @@ fn add(host: &Host, dir: &Path) -> Result<String, String> {
     let shared = shared.collect::<Result<Vec<_>, _>>()?;
     let directory = host_directory(&path, host, &plan, &authority, &shared)?;
     // The plan goes first: if the directory is then missing, the same command writes it.
-    let record = |mut new: NewFile| {
-        new.file.write_all(plan.to_toml().as_bytes())?;
-        new.commit()
-    };
-    NewFile::create(&plan_path).and_then(record).map_err(|error| unwritable(&plan_path, &error))?;
+    replace_file(&dir.join(PLAN), &plan.to_toml())?;
     directory.commit().map_err(|error| unwritable(&path, &error))?;
     Ok(next_steps::after_add(&plan, dir, host, is_new))
 }

@@ -26,6 +26,7 @@ pub mod etcd;
 mod file;
 mod hash_password;
 mod health;
+mod home;
 mod init;
 mod key_file;
 mod local_node;
@@ -157,7 +158,8 @@ struct Flags {
 /// Reads a whole command line, program name included.
 pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, CliError> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let cli = match Cli::try_parse_from(&arguments) {
+    let matches = home::in_all_paths(Cli::command()).try_get_matches_from(&arguments);
+    let cli = match matches.and_then(|it| <Cli as clap::FromArgMatches>::from_arg_matches(&it)) {
         Ok(cli) => cli,
         Err(error) => return refusal(&error, &arguments),
     };
@@ -192,10 +194,12 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, Cl
         }
     };
     let host = HostFacts::gather();
-    let (settings, notes, file) = merged(flags, &|name| std::env::var_os(name))?;
+    let (settings, notes, file) = merged(flags, &environment::variable)?;
     let mut resolution = resolve::resolve(settings, &host)?;
     resolution.notes.extend(notes);
-    resolution.notes.extend(environment::warnings(std::env::vars_os()));
+    let heeded = std::env::vars_os()
+        .filter(|(name, _)| environment::variable(&name.to_string_lossy()).is_some());
+    resolution.notes.extend(environment::warnings(heeded));
     Ok(if checking { Command::Check(resolution, host) } else { Command::Serve(resolution, file) })
 }
 

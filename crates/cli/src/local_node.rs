@@ -86,7 +86,7 @@ impl LocalNode {
 
     /// A file that the command line does not name must not break a command that works without it.
     fn find_unnamed(kind: PortKind) -> Self {
-        let variables = |name: &str| std::env::var_os(name);
+        let variables = environment::variable;
         let chosen = environment::config_file(&variables);
         let path = chosen.as_deref().unwrap_or(Path::new(PACKAGE_FILE));
         if chosen.is_none() && File::open(path).is_err() {
@@ -106,6 +106,10 @@ impl LocalNode {
         } else {
             if other.is_some() && chosen.is_none() {
                 eprintln!("ringlane: using {address} from {shown}");
+            } else if let Some(default) = other.filter(|it| is_listening(it)) {
+                eprintln!(
+                    "ringlane: using {address} from RINGLANE_CONFIG; RINGLANE_IGNORE=CONFIG selects {default}"
+                );
             }
             node
         }

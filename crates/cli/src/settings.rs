@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::path::Path;
 
-use clap::builder::{BoolValueParser, PathBufValueParser, TypedValueParser};
+use crate::home;
+use clap::builder::{BoolValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 use ringlane_config::Config;
 use ringlane_config::settings::{
@@ -53,10 +54,13 @@ impl Settings {
         // The users and the cluster key are read while they are parsed, and have another form.
         let is_path = matches!(setting.form(), ValueForm::Path | ValueForm::PathList)
             || setting.value_name == "FILE";
-        let parse = |text: &str| match directory.join(text).to_str() {
-            _ if !is_path || text.is_empty() => setting.parse(text, &HOST),
-            Some(path) => setting.parse(path, &HOST),
-            None => Err("is in a directory whose name is not UTF-8: give an absolute path".into()),
+        let parse = |text: &str| {
+            if !is_path || text.is_empty() {
+                return setting.parse(text, &HOST);
+            }
+            let path = directory.join(home::expand(text.as_ref(), directory)?);
+            let why = "is in a directory whose name is not UTF-8: give an absolute path";
+            setting.parse(path.to_str().ok_or(why)?, &HOST)
         };
         let values = match setting.form() {
             ValueForm::List | ValueForm::PathList => {
@@ -138,9 +142,12 @@ fn flag(setting: &'static Setting) -> Arg {
             .require_equals(true)
             .default_missing_value("true")
             .hide_possible_values(true),
-        ValueForm::Path | ValueForm::PathList => flag
-            .value_parser(PathBufValueParser::new().map(SettingValue::new))
-            .value_hint(ValueHint::AnyPath),
+        ValueForm::Path | ValueForm::PathList => {
+            flag.value_parser(home::parser().map(SettingValue::new)).value_hint(ValueHint::AnyPath)
+        }
+        _ if setting.value_name == "FILE" => flag.value_parser(move |text: &str| {
+            setting.parse(&home::expand_text(text, Path::new(""))?, &HOST)
+        }),
         _ => flag
             .value_parser(move |text: &str| setting.parse(text, &HOST))
             .allow_hyphen_values(form == ValueForm::Password),

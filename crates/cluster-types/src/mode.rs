@@ -21,6 +21,16 @@ pub enum Mode {
 }
 
 impl Mode {
+    /// The name of the set-up, as `ringlane init` has it.
+    pub const fn set_up(self) -> &'static str {
+        match self {
+            Self::Single => "single",
+            Self::Cache => "cache",
+            Self::Store => "store",
+            Self::ShardedStore | Self::Legacy => "sharded-store",
+        }
+    }
+
     /// The mode of a cluster whose coordinators copy the keys with these quorums.
     pub const fn of_quorums(replication: Replication) -> Self {
         if replication.is_strict() { Self::Legacy } else { Self::Cache }

@@ -40,7 +40,9 @@ pub fn find(config: &Config) -> Vec<WeakSetting> {
 }
 
 fn one_copy(config: &Config) -> Option<String> {
-    (config.cluster.as_ref()?.replication.replicas() == 1).then(|| {
+    // That is the set-up `cache`, in which a miss is harmless.
+    let is_cache = config.eviction.evicts_any_key() && config.journal.is_none();
+    (config.cluster.as_ref()?.replication.replicas() == 1 && !is_cache).then(|| {
         "with --replicas 1, a node that dies loses its keys, and one that pauses can bring back old \
          values and let a lock be granted twice: use --replicas 3 --write-quorum 2 --read-quorum 2"
             .into()

@@ -39,7 +39,7 @@ fn check_names_each_weak_setting_and_no_other() {
     ];
     let [one, lax, single, all, evicts, no_log, behind, no_key, open, local] = CONSEQUENCES;
     let directory = scratch("weak-settings");
-    let cases: [(&str, &[&str]); 15] = [
+    let cases: [(&str, &[&str]); 16] = [
         ("", &[]),
         ("--snapshot-dir DIR", &[]),
         ("--log-dir DIR", &[evicts]),
@@ -48,7 +48,8 @@ fn check_names_each_weak_setting_and_no_other() {
         ("--backed a=behind", &[behind]),
         ("-l 0.0.0.0 --allow-anonymous", &[open]),
         ("-s DIR/s --unix-mode 777", &[local]),
-        ("CLUSTER", &[one, no_key]),
+        ("CLUSTER", &[no_key]),
+        ("CLUSTER --eviction none", &[one, no_key]),
         ("CLUSTER --replicas 3", &[lax, no_key]),
         ("CLUSTER QUORUMS --stand-ins", &[lax, no_key]),
         ("CLUSTER QUORUMS", &[evicts, no_key]),

@@ -19,7 +19,7 @@ const CLUSTER_OFFSET: u16 = 6;
 const FIRST_PORTS: std::ops::Range<u16> = 17_001..18_000;
 
 const FLAGS: &str = "--listen 127.0.0.1 --memory 64MiB --cores 1 --pin off --busy-poll 0 \
-    --replicas 3 --write-quorum 2 --read-quorum 2 --log error";
+    --replicas 3 --write-quorum 2 --read-quorum 2 --pinned-databases all --log error";
 
 /// The prefixes of the variables that are meant for a real node: its settings, and systemd's.
 const FOREIGN_VARIABLES: [&str; 4] = ["RINGLANE_", "LISTEN_", "NOTIFY_", "WATCHDOG_"];

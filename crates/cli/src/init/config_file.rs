@@ -37,7 +37,8 @@ pub(super) fn settings(plan: &Plan, host: &Host) -> String {
         parts.push(membership(plan, host));
         parts.push(match plan.purpose {
             Purpose::Cache => CACHE_REPLICATION.into(),
-            Purpose::Store => STORE_REPLICATION.into(),
+            Purpose::Store => [THREE_COPIES, ONE_LEADER].concat(),
+            Purpose::ShardedStore => THREE_COPIES.into(),
         });
     }
     if plan.is_cluster() && plan.is_local() {
@@ -104,7 +105,9 @@ fn membership(plan: &Plan, host: &Host) -> String {
         Some(_) => String::new(),
         None => format!(
             "# On this host too, the name must resolve to the address that the other nodes use.\n\
-             cluster-advertise = \"{name}:{port}\"\n"
+             cluster-advertise = \"{name}:{port}\"\n\
+             # Sentinel and Redis Cluster clients get this name, for which the certificate is valid.\n\
+             announce-host = \"{name}\"\n"
         ),
     };
     let join = Vec::from_iter(plan.hosts.iter().map(|it| quoted(&it.endpoint(port)))).join(", ");
@@ -136,11 +139,13 @@ write-quorum = 1
 read-quorum = 1
 ";
 
-const STORE_REPLICATION: &str = r#"# Three copies, of which a write or a read needs two. One node can fail without losing a write.
+const THREE_COPIES: &str = r#"# Three copies, of which a write or a read needs two. One node can fail without losing a write.
 replicas = 3
 write-quorum = 2
 read-quorum = 2
-# One node leads, so transactions and scripts can use any keys, and the cluster holds what one node
+"#;
+
+const ONE_LEADER: &str = r#"# One node leads, so transactions and scripts can use any keys, and the cluster holds what one node
 # holds. To spread the keys over the nodes instead, remove this line everywhere before the first start.
 pinned-databases = "all"
 "#;

@@ -15,6 +15,7 @@ pub(super) fn after_create(plan: &Plan, dir: &Path) -> String {
         (Purpose::Cache, false) => "a cache on one node".into(),
         (Purpose::Cache, true) => format!("a cache on {count} nodes"),
         (Purpose::Store, false) => "a store on one node".into(),
+        (Purpose::ShardedStore, _) => format!("a sharded store on {count} nodes"),
         (Purpose::Store, true) => format!("a store on {count} nodes"),
     };
     let (top, ca, login) = (word(dir), word(&dir.join("ca.pem")), word(&dir.join("login")));
@@ -32,7 +33,7 @@ Write a key:
 
 The console is at https://{console}/. The user and password are in {login}.
 The certificates last {HOST_YEARS} years. Keep {top} private, and back it up:
-`ringlane init add` needs it to add a host or to renew a certificate.
+`ringlane init add` needs it to add a host, and `ringlane init renew` to renew a certificate.
 {notes}"
     )
 }
@@ -57,6 +58,35 @@ make the same changes there.
     )
 }
 
+/// The steps after `init renew`.
+pub(super) fn after_renew(plan: &Plan, dir: &Path, hosts: &[Host]) -> String {
+    let files = |host: &Host| {
+        ["cert.pem", "key.pem"].map(|it| word(&dir.join(host.name()).join(it))).join(" ")
+    };
+    let names = Vec::from_iter(hosts.iter().map(Host::name)).join(", ");
+    let steps = match plan.is_local() {
+        true => "A node that runs from a copy of its directory needs those two files.\n".into(),
+        false => {
+            let copy =
+                |host| format!("  scp -p {} {}:ringlane-node/\n", files(host), scp_target(host));
+            format!(
+                "\nCopy them to their hosts:\n\n{}\nOn each host that has the Debian package, install them:\n\n  \
+                 sudo install -m 640 -g ringlane ringlane-node/cert.pem ringlane-node/key.pem /etc/ringlane/\n\n",
+                hosts.iter().map(copy).collect::<String>()
+            )
+        }
+    };
+    format!(
+        "Wrote a new cert.pem and key.pem for {names}, which last {HOST_YEARS} years.\n{steps}\
+         A running node reloads them within seconds, and needs no restart. Clients keep their ca.pem.\n"
+    )
+}
+
+fn scp_target(host: &Host) -> String {
+    let target = host.target();
+    if target.contains(':') { format!("'[{target}]'") } else { target }
+}
+
 /// How to start the nodes of `hosts`, and to see that they run.
 fn start(plan: &Plan, dir: &Path, hosts: &[Host]) -> String {
     let first = &hosts[0];
@@ -75,9 +105,7 @@ fn start(plan: &Plan, dir: &Path, hosts: &[Host]) -> String {
         );
     }
     let copies = hosts.iter().filter(|_| !plan.is_local()).map(|host| {
-        let target = host.target();
-        let target = if target.contains(':') { format!("'[{target}]'") } else { target };
-        format!("  scp -rp {} {target}:ringlane-node\n", word(&dir.join(host.name())))
+        format!("  scp -rp {} {}:ringlane-node\n", word(&dir.join(host.name())), scp_target(host))
     });
     let (copy, node) = match plan.is_local() {
         true => (String::new(), word(&dir.join(first.name()))),
@@ -126,7 +154,7 @@ fn notes(plan: &Plan) -> String {
     }
     if plan.hosts.iter().any(|it| it.address().is_none()) {
         notes += "\nA host that has only a name listens on all IPv4 addresses, and its certificate is valid\n\
-                  for none of them. Sentinel and Redis Cluster clients need that: give NAME=ADDRESS.\n";
+                  for none of them. If clients are to connect by address, give NAME=ADDRESS.\n";
     }
     notes
 }

@@ -20,6 +20,8 @@ pub(super) enum Purpose {
     Cache,
     /// It is the only copy.
     Store,
+    /// The same, and it needs several hosts.
+    ShardedStore,
 }
 
 /// The ports, which are the same on all hosts.
@@ -71,7 +73,7 @@ impl Plan {
         let path = Path::new(self.data_dir.as_deref().unwrap_or(default));
         let is_shared = self.is_local() && self.is_cluster() && path.is_absolute();
         let path = if is_shared { path.join(host.name()) } else { path.into() };
-        (self.purpose == Purpose::Store).then_some(path)
+        (self.purpose != Purpose::Cache).then_some(path)
     }
 
     /// Adds a host, or replaces the one of that name. Returns whether the name is new.
@@ -143,6 +145,9 @@ impl Plan {
                      an IPv6 address as NAME=ADDRESS"
                 ));
             }
+        }
+        if self.purpose == Purpose::ShardedStore && self.hosts.len() < 3 {
+            return Err("a sharded store keeps three copies: give three hosts or more".into());
         }
         if self.purpose == Purpose::Store && self.hosts.len() == 2 {
             return Err("a store on two hosts would stop when either fails: give three hosts, or \
