@@ -13,6 +13,7 @@ import json
 import os
 import re
 import secrets
+import shutil
 import socket
 import ssl
 import struct
@@ -301,7 +302,7 @@ def prepare(plane):
 
 def helm_upgrade(values):
     command = ["helm", "upgrade", "--install", f"--namespace={NAMESPACE}", RELEASE, CHART]
-    command += [f"--set={value}" for value in values]
+    command += [f"--values={value}" if isinstance(value, Path) else f"--set={value}" for value in values]
     return subprocess.run(command, check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
@@ -433,6 +434,24 @@ def check_never_started(plane, kubelet):
     uninstall(plane, kubelet)
 
 
+def check_presets(plane, kubelet):
+    """Each preset renders, and the store's keeps a transaction on two keys through a rolling update."""
+    for preset in CHART.glob("values-*.yaml"):
+        run("helm", "lint", "--strict", CHART, f"--values={preset}", stderr=subprocess.DEVNULL)
+    # The keys on the volumes were placed for a sharded store.
+    for volume in kubelet.work.glob(f"*-{NAME}-[0-9]/data"):
+        shutil.rmtree(volume)
+    store = [CHART / "values-store.yaml", "settings.memory=64MiB", "settings.cores=1", "minReadySeconds=1"]
+    notes = helm_apply(*store)
+    pod = kubelet.await_ready()[0]
+    assert set(ask(plane, pod, [f"SET {key} {key}" for key in KEYS])) == {"+OK"}
+    assert ask(plane, pod, ["SET from 1", "RENAME from to"]) == ["+OK", "+OK"]
+    _, status = pod.container.execute(*re.search(r" exec \S+ -- (.*)", notes)[1].split())
+    assert "set-up: store" in status and "warning" not in status, status
+    roll(plane, kubelet, *store)
+    uninstall(plane, kubelet)
+
+
 def check_defaults(plane, kubelet):
     """Without volumes, only replication keeps the data."""
     helm_apply()
@@ -482,7 +501,7 @@ def check_last_copy(_plane, kubelet):
 
 CHECKS = [
     *[check_install, check_monitoring, check_upgrade, check_eviction, check_reinstall, check_never_started],
-    *[check_defaults, check_pod_down, check_failed_upgrade, check_last_copy],
+    *[check_presets, check_defaults, check_pod_down, check_failed_upgrade, check_last_copy],
 ]
 
 
