@@ -23,7 +23,7 @@ use ringlane_protocol::{Context, Decoder, Output, ReplyContext, ReplyForm};
 use ringlane_pubsub::{Refused, SubscriberId, slot_of};
 use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::data::{DataWriter, EncodedResp};
-use ringlane_types::key::{KEY_BYTES_MAX, hash_tag};
+use ringlane_types::key::{KEY_BYTES_MAX, Key, hash_tag};
 use ringlane_types::request::Response;
 use ringlane_types::time::Instant;
 
@@ -61,7 +61,10 @@ impl Engine {
         let now = context.now;
         if let ChannelCommand::Publish { channel, message, .. } = command {
             let is_transaction = match self.coordinator() {
-                Some(coordinator) => coordinator.expects_groups() && has_hash_tag(channel),
+                Some(coordinator) => {
+                    let key = Key { database: session.decoder.database(), bytes: channel };
+                    has_hash_tag(channel) && coordinator.orders_messages_of(key)
+                }
                 None => self.router.orders_events || self.router.message_order.has_publishers(),
             };
             if let (true, ReplyForm::Resp(form)) = (is_transaction, reply_context.form) {
@@ -83,7 +86,8 @@ impl Engine {
             }
             let mut waits = false;
             self.storage.coordinate(now, outbox, |coordinator, turn| {
-                waits = coordinator.would_drop(channel, message.len(), turn.effects);
+                waits = has_hash_tag(channel) && coordinator.holds_messages(now)
+                    || coordinator.would_drop(channel, message.len(), turn.effects);
             });
             if let Some(part) = self.storage.cluster.as_mut().filter(|_| waits) {
                 part.held_publishers.insert(outbox.requester(0).connection);

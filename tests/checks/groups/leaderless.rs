@@ -105,10 +105,10 @@ fn a_cluster_without_a_write_quorum_lists_its_keys_and_refuses_a_flush() {
 fn no_member_lists_a_deletion_that_a_failover_could_take_back() {
     for lost in [2, 0] {
         let mut cluster = form([3, 3, 1]);
-        cluster.simulation.inject(Fault::Partition, 2, 10 * SECOND);
+        cluster.simulation.inject(Fault::Partition, 2, 30 * SECOND);
         let _writer = cluster.send(0, &["DEL {1}"]);
         cluster.simulation.pass(SECOND / 10);
-        cluster.simulation.inject(Fault::Crash, lost, 20 * SECOND);
+        cluster.simulation.inject(Fault::Crash, lost, 30 * SECOND);
         cluster.simulation.pass(5 * SECOND);
         for command in ["DBSIZE", "KEYS *"] {
             let reply = cluster.try_all(1, [command.into()]).unwrap().remove(0);
@@ -152,13 +152,13 @@ fn a_follower_serves_the_reads_of_its_zone_apart_from_recent_changes() {
 }
 
 #[test]
-fn only_ordered_messages_need_a_write_quorum() {
+fn no_message_needs_a_write_quorum() {
     let mut cluster = form([3, 3, 1]);
     cluster.simulation.crash(0);
     let _subscriber = cluster.send(1, &["SUBSCRIBE {1}news news"]);
     cluster.simulation.pass(SECOND);
     assert_eq!(cluster.call(2, "PUBLISH news x"), Number(1));
-    assert!(is_refused(&mut cluster, 2, "PUBLISH {1}news x"));
+    assert_eq!(cluster.call(2, "PUBLISH {1}news x"), Number(1));
 }
 
 #[test]

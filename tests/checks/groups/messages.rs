@@ -130,16 +130,18 @@ fn no_message_overtakes_a_long_one() {
 }
 
 #[test]
-fn a_node_that_has_yet_to_join_refuses_the_messages_that_a_leader_orders() {
+fn a_node_that_has_yet_to_join_holds_or_refuses_the_messages_that_a_leader_orders() {
     let mut cluster = form();
+    let mut subscriber = subscribe(&mut cluster, 0);
     cluster.crash_and_start(1);
     assert!(cluster.simulation.inject(Fault::Partition, 1, SECOND));
-    for commands in [&["PUBLISH {a}news 1"][..], &["MULTI", "PUBLISH {a}news 1", "EXEC"]] {
-        let replies = cluster.try_all(1, commands.iter().map(|it| it.to_string())).unwrap();
-        let error = replies.last().and_then(error_of);
-        assert!(error.is_some_and(|it| it.contains("yet to join")), "{replies:?}");
-    }
+    let mut publisher = cluster.send(1, &["PUBLISH {a}news 7"]);
+    let replies =
+        cluster.try_all(1, ["MULTI", "PUBLISH {a}news 1", "EXEC"].map(String::from)).unwrap();
+    let error = replies.last().and_then(error_of);
+    assert!(error.is_some_and(|it| it.contains("yet to join")), "{replies:?}");
     assert_eq!(cluster.call(1, "PUBLISH news 1"), Number(0));
     cluster.settle();
-    assert_eq!(cluster.call(1, "PUBLISH {a}news 1"), Number(0));
+    assert_eq!(publisher.receive(&cluster.simulation).unwrap(), [Number(1)]);
+    assert_eq!(received(&mut subscriber, &cluster), [7]);
 }

@@ -71,7 +71,7 @@ impl Coordinator {
 
     /// Whether requests have to keep the order that groups give them.
     #[inline]
-    pub fn expects_groups(&self) -> bool {
+    pub(crate) fn expects_groups(&self) -> bool {
         self.mode().routes_by_group() || self.is_unsure_of_groups()
     }
 
@@ -219,6 +219,11 @@ impl Coordinator {
         let Some((node, boot)) = leader else { return self.await_leader(operation, turn) };
         if self.replica_selector.has_zone()
             && let Some(step) = self.read_nearby(node, operation, turn)
+        {
+            return step;
+        }
+        if operation.task.asked.consistency == Consistency::One
+            && let Some(step) = self.read_own_replica(operation, turn)
         {
             return step;
         }

@@ -28,7 +28,7 @@ const NO_OPERATION: OperationId = OperationId(u64::MAX);
 
 impl Coordinator {
     /// Whether the group of `point` is known to be unable to commit a write of this node.
-    fn lacks_write_quorum(&self, point: Point) -> bool {
+    pub(super) fn lacks_write_quorum(&self, point: Point) -> bool {
         self.view().is_some_and(|view| view.group_at(point).is_some())
             && (self.topology.minority.write_refusal.is_some()
                 || self.topology.present_in_group(point).len()

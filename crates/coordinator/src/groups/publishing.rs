@@ -17,7 +17,9 @@ use ringlane_ring::Point;
 use ringlane_types::channel::{ChannelKind, Publication};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
+use ringlane_types::key::Key;
 use ringlane_types::request::Response;
+use ringlane_types::time::Instant;
 use ringlane_types::transaction::{Receivers, StepMessage, TransactionOutcome, push_reply};
 
 /// A core remembers the last leader of at least this many hash tags, those with the latest messages.
@@ -64,6 +66,18 @@ impl Task {
 }
 
 impl Coordinator {
+    /// Whether a message for a channel with a hash tag goes through the leader of `channel`. Without a quorum
+    /// there is no order to keep, and this node publishes it like any other.
+    pub fn orders_messages_of(&self, channel: Key<'_>) -> bool {
+        self.mode().routes_by_group() && !self.lacks_write_quorum(self.point_of(channel))
+    }
+
+    /// Whether such a message waits, because this node has just started and may belong to groups.
+    pub fn holds_messages(&self, now: Instant) -> bool {
+        let started = Instant::from_millis(self.topology.boot.0);
+        self.is_unsure_of_groups() && now.distance(started) < self.settings.retention.operation
+    }
+
     /// Publishes the messages of a committed operation, if it has any, and replies when the nodes have them.
     #[inline]
     pub(crate) fn await_messages<S, O: Effects>(
