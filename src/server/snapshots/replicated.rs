@@ -28,6 +28,8 @@ pub(super) const COPYING: &str = "the replica is copying its keys";
 pub(super) const REPAIR_PAUSE: Duration = Duration::from_secs(2);
 /// How long an awaited snapshot waits for a failover to end, or for the node to catch up.
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
+/// How long it waits for a copy of keys to end.
+const COPY_TIME: Duration = Duration::from_secs(20);
 /// A snapshot writer that has slept for this long has been suspended, with its process.
 const SUSPENSION_MIN: Duration = Duration::from_secs(1);
 
@@ -196,10 +198,21 @@ pub(super) fn is_repair_due(node: &Node, rested: Duration) -> bool {
 pub(super) fn await_leader(node: &Node) -> bool {
     let since = std::time::Instant::now();
     let is_served = || node.running_log().is_none_or(|it| it.status().has_serving_leader);
-    while !(node.is_up_to_date() && is_served()) {
+    let mut limit = CATCH_UP_TIME;
+    while node.is_copying() || !(node.is_up_to_date() && is_served()) {
         let is_member = node.members().is_some_and(|it| it.epoch > 0);
-        let may_follow = is_member && !is_spare(node) && !node.is_copying() && !node.is_stopping();
-        if !may_follow || since.elapsed() >= CATCH_UP_TIME {
+        let may_follow = is_member && !is_spare(node) && !node.is_stopping();
+        // A copy that has failed will probably do so again, and the log then needs its snapshots.
+        let has_failed = |it: &SharedReplication| {
+            let status = it.status();
+            status.is_between_copies() && status.store_failures > 0
+        };
+        if node.running_log().is_some_and(has_failed) {
+            return false;
+        } else if node.is_copying() && is_served() {
+            limit = COPY_TIME;
+        }
+        if !may_follow || since.elapsed() >= limit {
             return false;
         }
         std::thread::sleep(LOOK_EVERY);

@@ -82,6 +82,10 @@ pub(super) fn plan_save(node: &SharedNode, query: SaveQuery) -> CommandPlan {
         _ if node.running_log().is_some_and(|log| log.status().is_spare()) => {
             reply.error(&format!("ERR {NO_COPY}"));
         }
+        (_, Some(snapshots)) if node.running_log().is_some_and(|log| log.status().is_copying) => {
+            snapshots.request_awaited();
+            reply.word("Background saving scheduled");
+        }
         _ if !node.is_up_to_date() => reply.error(
             "ERR this node is not up to date with a leader: use SAVE to rescue the keys that it has",
         ),
