@@ -70,7 +70,7 @@ pub enum Inquiry {
     /// Switch all nodes to the key that is now in their key files, without a restart
     RotateKey(rotation::Rotation),
     /// End a rolling upgrade: enable the new features and formats, and give up the rollback. A strict cluster first compares its replicas, and pauses briefly
-    Finalize(steering::Order),
+    Finalize(steering::FinalizeOrder),
 }
 
 /// Which node to query, and the output format.
@@ -115,7 +115,7 @@ impl Inquiry {
             | Self::Forget(order)
             | Self::Promote(order)
             | Self::Reweight { order, .. } => order.common.complete(),
-            Self::Finalize(order) => order.complete(),
+            Self::Finalize(order) => order.common.complete(),
             Self::RotateKey(rotation) => rotation.complete(),
         }
     }

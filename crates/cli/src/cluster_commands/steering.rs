@@ -32,6 +32,16 @@ pub struct NodeOrder {
     force: bool,
 }
 
+/// Where to send `finalize`.
+#[derive(Args, Debug)]
+pub struct FinalizeOrder {
+    #[command(flatten)]
+    pub(super) common: Order,
+    /// Proceed even if the cluster has an even number of members, or two zones
+    #[arg(long)]
+    force: bool,
+}
+
 /// Where to send a command.
 #[derive(Args, Debug)]
 pub struct Order {
@@ -126,10 +136,12 @@ pub(super) fn forget(order: &NodeOrder) -> Result<String, CliError> {
     order.give(SteeringCommand::Forget)
 }
 
-pub(super) fn finalize(order: &Order) -> Result<String, CliError> {
+pub(super) fn finalize(
+    FinalizeOrder { common: order, force }: &FinalizeOrder,
+) -> Result<String, CliError> {
     order.confirm("Finalize the upgrade? It cannot be rolled back afterwards.")?;
     loop {
-        match order.give(SteeringCommand::Finalize, None, false) {
+        match order.give(SteeringCommand::Finalize, None, *force) {
             Err(CliError(text)) if text.contains(STILL_COMPARING) => {
                 render("comparing the replicas\n")
             }

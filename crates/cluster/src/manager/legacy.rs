@@ -41,7 +41,7 @@ fn common<K>(reports: &BTreeMap<K, MigrationStage>, count: usize) -> MigrationSt
 
 impl ClusterManager {
     /// Whether this member would leave the coordinators with the upgrade.
-    fn needs_migration(&self) -> bool {
+    pub(super) fn needs_migration(&self) -> bool {
         self.settings.membership.link_version >= GROUPS_VERSION
             && self.is_in_roster()
             && !self.is_finalized()

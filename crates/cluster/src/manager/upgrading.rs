@@ -54,6 +54,18 @@ impl ClusterManager {
         }
     }
 
+    /// Says why the failure of half of the members is likely, if finalizing makes that stop the cluster.
+    pub fn risk_of_finalizing(&self) -> Option<String> {
+        let members = self.roster().filter(|_| self.needs_migration())?.members();
+        let zones = std::collections::BTreeSet::from_iter(members.iter().map(|it| &it.zone));
+        let layout = match members.len() {
+            _ if zones.len() == 2 => "its members are in two zones".into(),
+            count if count % 2 == 0 => format!("it has {count} members"),
+            _ => return None,
+        };
+        Some(format!("{layout}, and afterwards exactly half of them can no longer take over"))
+    }
+
     /// Requests the highest link version. The request ends with the current roster, so that it
     /// cannot overtake a rollback that begins later.
     pub(super) fn finalize(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {

@@ -47,7 +47,7 @@ impl ClusterDriver {
                 Err(format!("{own} is a router, which holds no keys"))
             }
             SteeringCommand::Drain => self.drain(node, *is_forced),
-            SteeringCommand::Finalize => self.finalize().await,
+            SteeringCommand::Finalize => self.finalize(*is_forced).await,
             SteeringCommand::Forget => self.forget(node, *is_forced).await,
             SteeringCommand::Promote => self.promote(node).await,
             SteeringCommand::RotateKey(round, key) => self.rotate_key(node, *round, *key).await,
@@ -87,7 +87,7 @@ impl ClusterDriver {
         self.state.borrow().manager.check_memory_for_drain(self.node.config.pinned_databases)
     }
 
-    async fn finalize(self: &Rc<Self>) -> Result<String, String> {
+    async fn finalize(self: &Rc<Self>, is_forced: bool) -> Result<String, String> {
         let is_finalized = || self.state.borrow().manager.is_finalized();
         let is_migrating = || self.state.borrow().manager.is_migrating();
         let was_awaited = self.is_migration_awaited.get();
@@ -97,6 +97,13 @@ impl ClusterDriver {
         if !was_awaited {
             let checked = self.state.borrow().manager.check_finalize();
             checked.map_err(|refusal| refused("the upgrade", "finalized", &refusal))?;
+            let risk = self.state.borrow().manager.risk_of_finalizing();
+            if let Some(risk) = risk.filter(|_| !is_forced && !is_migrating()) {
+                return Err(format!(
+                    "the upgrade is not finalized: {risk}. Use an odd number of members in one zone \
+                     or in three, or give --force"
+                ));
+            }
             self.event(ManagerEvent::Finalize);
         }
         let has_migration = was_awaited || is_migrating();
