@@ -2,15 +2,17 @@
 
 use std::process::ExitCode;
 
-use ringlane::config::LogFormat;
+use ringlane::config::{LogFormat, NodeConfig};
 use ringlane::server::program;
 use ringlane_cli::{Command, Resolution};
 
 fn main() -> ExitCode {
     let outcome = match ringlane_cli::read(std::env::args_os()) {
-        Ok(Command::Serve(Resolution { config, notes }, file)) => {
+        Ok(Command::Serve(Resolution { config, later, notes }, file)) => {
             let format = config.log_format;
-            let outcome = program::serve(config.into(), &notes, file.map(|file| file as _));
+            let mut config = NodeConfig::from(config);
+            config.later = later;
+            let outcome = program::serve(config, &notes, file.map(|file| file as _));
             return program::exit_code(outcome, format);
         }
         Ok(Command::Check(it, host)) => program::check(&it.config, &it.notes, &host),

@@ -290,6 +290,9 @@ impl Admin {
         let user = || self.authorize(request, visitor, MemcachedCommand::Stats);
         match page {
             Page::Console(file) => Ok(file.response()),
+            Page::Health(_) if self.node.config.later.strict_health => {
+                Ok(self.health(HealthCheck::SafeToStop, user().await.is_ok()))
+            }
             Page::Health(check) => Ok(self.health(check, user().await.is_ok())),
             Page::Live => Ok(json_response(NodeStatus::Ok.page())),
             Page::Ready => Ok(self.ready()),

@@ -74,7 +74,7 @@ impl Node {
     /// Reloads the configuration file. A file that would fail at startup changes nothing.
     fn reload_settings(&self, file: &mut dyn SettingsFile) {
         let outcome = file.read_again(&|FileChanges { live, fixed }| {
-            if self.change_settings(&live, "SIGHUP")?.is_empty() {
+            if self.load_settings(&live)?.is_empty() {
                 log::info!(kind = "settings"; "reloaded the configuration file: no setting has changed");
             }
             if !fixed.is_empty() {
@@ -161,10 +161,7 @@ impl Node {
             Ok(users) => {
                 listed.clone_from(&users);
                 let count = users.count();
-                // Cores wait for this lock, so the old users are freed outside it.
-                let old = self.logins().replace(users);
-                drop(old);
-                self.announce_user_news();
+                self.load_users(users);
                 log::info!(kind = "reload"; "reloaded {path}: {count} users");
             }
             Err(error) => return Err(format!("{path} {error}; keeping the previous users")),

@@ -15,6 +15,7 @@ use crate::explore::{Case, Check, Random, Report, explore};
 use crate::replicas::group::Group;
 use requests::{Protocol, Request};
 
+mod administration;
 mod cases;
 mod client_ids;
 mod quorums;

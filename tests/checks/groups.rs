@@ -9,6 +9,7 @@ mod delayed_flushes;
 mod leaderless;
 mod messages;
 mod migration;
+mod promises;
 mod provisional;
 mod size;
 mod uncommitted;

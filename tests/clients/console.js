@@ -55,7 +55,7 @@ async function refusesWhoMayNot(page) {
 async function showsTheNode(page) {
   await logIn(page, "root", scene.password);
   await see(page, "healthy: 1 of 1 alive");
-  await see(page, "with --replicas 1, a node that dies loses its keys");
+  await see(page, "--cluster-key-file");
   const requests = page.getByRole("region", { name: "Requests" });
   await see(requests, /^all 0$/);
   assert.equal(await redis("SET", KEY, MARKUP, "EX", "7200"), "+OK");
@@ -163,6 +163,28 @@ async function warnsOfRefusedWrites(page) {
   assert.equal(await page.getByText("healthy").count(), 0);
 }
 
+async function showsAStoreThroughAFailover(page) {
+  await page.setViewportSize({ width: 1280, height: 800 });
+  const rows = (role) => page.getByRole("row").filter({ has: page.getByRole("cell", { name: role, exact: true }) });
+  const nameIn = async (row) => (await row.getByRole("cell").first().innerText()).trim().split(" ")[0];
+  async function show(node) {
+    await page.goto(scene.store[node].admin);
+    await open(page, "Cluster");
+    await Promise.all([rows("leader").waitFor(), rows("follower").nth(1).waitFor(), rows("spare").waitFor()]);
+  }
+  await show("a");
+  const [leader, spare] = await Promise.all([nameIn(rows("leader")), nameIn(rows("spare"))]);
+  await show(spare);
+  await see(page, "one leader executes all commands");
+  const socket = net.connect(scene.store[spare].port, "127.0.0.1");
+  socket.resume().write(Array.from({ length: 137 }, (_, key) => encode(["SET", `${key}`, "x"])).join(""));
+  await Promise.all([see(page, /^137$/), see(page, `on the leader ${leader}`)]);
+  await rows("follower").first().getByRole("cell", { name: "0", exact: true }).waitFor();
+  process.kill(scene.store[leader].pid, "SIGKILL");
+  const successor = await nameIn(rows("leader").filter({ hasNotText: scene.store[leader].link }));
+  await Promise.all([see(page, `on the leader ${successor}`), see(page, /^137$/)]);
+}
+
 async function main() {
   const args = ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--no-first-run"];
   args.push("--disable-background-networking", "--disable-component-update", "--disable-sync");
@@ -177,7 +199,7 @@ async function main() {
   page.on("request", (request) => new URL(request.url()).hostname !== "127.0.0.1" && faults.push(request.url()));
   try {
     const steps = [refusesWhoMayNot, showsTheNode, deletesAKey, showsACollection, logsOut, followsTheRightsOfAUser];
-    for (const step of [...steps, needsNoLoginWithoutUsersAndFitsAPhone, warnsOfRefusedWrites]) await step(page);
+    for (const step of [...steps, needsNoLoginWithoutUsersAndFitsAPhone, warnsOfRefusedWrites, showsAStoreThroughAFailover]) await step(page);
     assert.deepEqual(faults, []);
   } catch (error) {
     console.error(error, faults, await page.locator("body").innerText());

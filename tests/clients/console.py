@@ -1,12 +1,13 @@
-"""The web console in Chromium: a cluster node with users behind TLS, and a standalone one without. See console.js."""
+"""The web console in Chromium: a cluster node with users behind TLS, a standalone one, and a store. See console.js."""
 
+import contextlib
 import json
 import os
 import shutil
 import subprocess
 import tempfile
 
-from harness import binary_from_arguments, free_port, require_packages, require_program, server
+from harness import Server, binary_from_arguments, free_port, require_packages, require_program, server
 
 require_program("chromium", "openssl")
 require_packages("playwright-core")
@@ -23,6 +24,23 @@ def write_users(binary, path):
             file.write(f"[users.{name}]\npasswords = ['{hashed.stdout.decode().strip()}']\nrules = '{rules}'\n")
 
 
+@contextlib.contextmanager
+def store(binary):
+    """Four nodes, of which the browser kills one."""
+    links = {name: f"127.0.0.1:{free_port()}" for name in "abcd"}
+    shared = ["--join", ",".join(links.values()), "--pinned-databases", "all", "--pin", "off", "--log", "error"]
+    shared += ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"]
+    with contextlib.ExitStack() as processes:
+        nodes = {}
+        for name, link in links.items():
+            admin = f"127.0.0.1:{free_port()}"
+            node = Server(binary, 64, 1, "1m", "--node-id", name, "--cluster-listen", link, "--admin", admin, *shared)
+            processes.callback(node.process.wait)
+            processes.callback(node.process.kill)
+            nodes[name] = {"admin": f"http://{admin}/", "link": link, "port": node.port, "pid": node.process.pid}
+        yield nodes
+
+
 def main():
     binary = binary_from_arguments()
     with tempfile.TemporaryDirectory() as folder:
@@ -36,6 +54,7 @@ def main():
         with (
             server(binary, 64, 1, "1m", *flags) as node,
             server(binary, 64, 1, "1m", "--admin", anonymous, "--log", "error") as standalone,
+            store(binary) as nodes,
         ):
             scene = {
                 "chromium": shutil.which("chromium"),
@@ -43,6 +62,7 @@ def main():
                 "anonymous": f"http://{anonymous}/",
                 "port": node.port,
                 "anonymousPort": standalone.port,
+                "store": nodes,
                 "password": PASSWORD,
             }
             script = os.path.join(os.path.dirname(os.path.abspath(__file__)), "console.js")

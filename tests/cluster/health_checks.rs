@@ -2,8 +2,9 @@
 //! does not declare dead.
 
 use ringlane_harness::cluster::{Cluster, Node};
-use ringlane_harness::wait_for;
+use ringlane_harness::{Client, wait_for};
 
+use crate::THREE_COPIES;
 use crate::admin::shown;
 use crate::routers::router_of;
 use crate::transactions::say;
@@ -71,4 +72,20 @@ fn a_breaker_follows_its_settings() {
     assert_eq!([0, 2, 3].map(state), ["open", "closed", "closed"]);
     cluster.nodes[0].resume();
     wait_for("a late reply to close the breaker", || is_served(&routers[0]));
+}
+
+#[test]
+fn strict_health_fails_while_a_member_is_dead() {
+    let mut nodes = vec![Node::new("a", None, &[&THREE_COPIES[..], &["--strict-health"]].concat())];
+    for id in ["b", "c"] {
+        nodes.push(Node::new(id, nodes.first(), &THREE_COPIES));
+    }
+    let mut cluster = Cluster::of(nodes);
+    let status = |node: &Node| {
+        let mut client = Client::new(std::net::TcpStream::connect(node.admin_address()).unwrap());
+        ringlane_harness::http::ask(&mut client, "GET /health", "", b"").status
+    };
+    wait_for("both checks to pass", || cluster.nodes.iter().all(|node| status(node) == 200));
+    cluster.nodes[2].kill();
+    wait_for("one check to fail", || [0, 1].map(|node| status(&cluster.nodes[node])) == [503, 200]);
 }

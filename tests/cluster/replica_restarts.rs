@@ -447,17 +447,17 @@ fn failed_copies_do_not_pile_up_in_the_write_ahead_log() {
     let mut cluster = form(&disks, &flags);
     change(&cluster.nodes[0]);
     let (leader, follower) = (cluster.leader(), (cluster.leader() + 1) % 3);
-    assert_eq!(cluster.nodes[follower].client().ask("CONFIG SET maxmemory 6291456"), "+OK");
+    assert_eq!(cluster.nodes[follower].client().ask("cache_memlimit 8"), "OK");
     let mut client = cluster.nodes[leader].client();
-    (0..40).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE {key} 299999 x")), ":300000"));
+    (0..54).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE {key} 299999 x")), ":300000"));
     let log_bytes = || {
         let files = std::fs::read_dir(disks.of(&format!("n{follower}"))).unwrap().flatten();
         files.filter_map(|it| it.metadata().ok()).map(|it| it.len()).sum::<u64>()
     };
-    // Each attempt logs about 6 MiB, and the log is kept back to the older of two snapshots.
+    // Each attempt logs about 8 MiB, and the log is kept back to the older of two snapshots.
     wait_for("three attempts, and a short log", || {
         cluster.nodes[follower].log().matches("saved 0 items").count() >= 3
-            && log_bytes() < 12 << 20
+            && log_bytes() < 16 << 20
     });
     assert_eq!(cluster.nodes[follower].stat("transfers"), 1);
     // An empty snapshot is no backup.

@@ -19,16 +19,16 @@ fn a_follower_that_cannot_store_the_log_shows_in_the_health_of_all_nodes() {
         cluster.up().all(|node| health(node) == "ok") && leader.view()["replication_lag"] == "0.000"
     };
     wait_for("a healthy cluster", is_calm);
-    assert_eq!(follower.client().ask("CONFIG SET maxmemory 4194304"), "+OK");
+    assert_eq!(follower.client().ask("cache_memlimit 8"), "OK");
     let mut client = follower.client();
-    (0..8).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE {key} 999999 x")), ":1000000"));
+    (0..16).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE {key} 999999 x")), ":1000000"));
     wait_for("a warning on each node", || cluster.up().all(|node| health(node) == "rebalancing"));
     wait_for("the lag", || leader.view()["replication_lag"] != "0.000");
     assert_eq!([follower.stat("transfers"), leader.stat("transfers")], [1, 0]);
 
-    assert_eq!(follower.client().ask("CONFIG SET maxmemory 67108864"), "+OK");
+    assert_eq!(follower.client().ask("cache_memlimit 64"), "OK");
     wait_for("the copy", is_calm);
-    assert!(follower.stat("filled_bytes") > 7_000_000 && follower.stat("forwarded") >= 8);
+    assert!(follower.stat("filled_bytes") > 15_000_000 && follower.stat("forwarded") >= 16);
     assert!(leader.stat("link_bytes_sent") > 16_000_000);
 }
 
@@ -72,15 +72,15 @@ fn a_member_is_not_drained_into_a_node_that_cannot_hold_all_keys() {
     let cluster = Cluster::form_log(4, &["--eviction", "none"]);
     let leader = &cluster.nodes[cluster.leader()];
     let mut client = leader.client();
-    (0..8).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE {key} 999999 x")), ":1000000"));
+    (0..11).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE {key} 999999 x")), ":1000000"));
     assert_eq!(client.ask("WAIT 2 0"), ":2");
     let spare = cluster.up().find(|node| node.client().stats_of("")["curr_items"] == "0").unwrap();
-    assert_eq!(spare.client().ask("CONFIG SET maxmemory 6291456"), "+OK");
+    assert_eq!(spare.client().ask("cache_memlimit 8"), "OK");
     wait_for("the usage", || {
         let view = leader.view();
         let usage = |node: &Node, name| view.get(&format!("member:{}:{name}", node.id)).cloned();
-        usage(spare, "limit_bytes") == Some("6291456".into())
-            && usage(leader, "items") == Some("8".into())
+        usage(spare, "limit_bytes") == Some("8388608".into())
+            && usage(leader, "items") == Some("11".into())
     });
     let refusal = crate::admin::refused(leader, &["drain", &leader.id, "--yes"]);
     assert!(refusal.contains(&format!("{} lacks about", spare.id)), "{refusal}");

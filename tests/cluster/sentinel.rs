@@ -279,3 +279,26 @@ fn a_redis_cluster_port_lists_one_replica_port_for_each_master() {
         }
     }
 }
+
+#[test]
+fn clients_are_given_the_host_names_that_the_nodes_announce() {
+    let flags = [&THREE_COPIES[..], &PORTS, &["--pinned-databases", "all"]].concat();
+    let mut nodes: Vec<Node> = Vec::new();
+    for id in ["a", "b", "c"] {
+        let host = format!("{id}.example.org");
+        let own = ["--announce-host", &host, "--redis-port", "6392", "--redis-cluster"];
+        nodes.push(Node::new(id, nodes.first(), &[&flags[..], &own].concat()));
+    }
+    let cluster = Cluster::of(nodes);
+    for node in &cluster.nodes {
+        wait_for("all three names", || {
+            let leader = node.view().remove("leader").unwrap_or_default();
+            let names = |line: &str, port| ask(node, port, line).matches(".example.org").count();
+            ask(node, SENTINEL, MASTER) == format!("{leader}.example.org {}", node.address().port())
+                && ask(node, REPLICA, "ROLE").starts_with(&format!("slave {leader}.example.org "))
+                && names("SENTINEL SENTINELS mymaster", SENTINEL) == 2
+                && ["CLUSTER SLOTS", "CLUSTER NODES", "CLUSTER SHARDS"].map(|it| names(it, 6392))
+                    == [3, 3, 6]
+        });
+    }
+}

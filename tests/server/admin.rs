@@ -192,7 +192,7 @@ fn each_topic_is_a_page_of_lines_and_no_page_changes_anything() {
     assert!(node.page("/stats/conns").1.contains(":addr tcp:127.0.0.1:"));
     assert_eq!(
         node.page("/stats/cluster").1,
-        "cluster_enabled 0\nstate healthy\nsummary healthy\n"
+        "cluster_enabled 0\nset_up single\nstate healthy\nsummary healthy\n"
     );
     for none in ["/stats/reset", "/stats/detail", "/stats/nothing", "/stats/"] {
         assert_eq!(node.page(none).0, "HTTP/1.1 404 Not Found", "{none}");

@@ -389,6 +389,9 @@ impl Node {
         self.manager.handle(event, self.time(now), &mut effects);
         for effect in effects {
             match effect {
+                manager::ManagerEffect::LiveChanges { .. } => {
+                    panic!("these nodes have no users or settings")
+                }
                 manager::ManagerEffect::Datagram { to, bytes } => wants.datagrams.push((to, bytes)),
                 manager::ManagerEffect::Send { to, bytes } => {
                     wants.frames.push((NODE_CORE, Peer { node: to, core: NODE_CORE }, bytes));

@@ -208,9 +208,7 @@ impl Cluster {
             stat("write_quorum"),
             stat("read_quorum"),
         );
-        if !stat("leader").is_empty() {
-            let _ = writeln!(text, "leader: {}", stat("leader"));
-        }
+        text += &self.roles();
         text.extend(self.upgrade_line());
         text.push('\n');
         // Earlier releases have no summary until there is a cluster.
@@ -247,6 +245,28 @@ impl Cluster {
             );
         }
         text + &self.warnings()
+    }
+
+    /// The set-up, and in a store a line for each duty. Earlier releases report only the leader.
+    fn roles(&self) -> String {
+        let with_duty = |duty: &str| {
+            let members =
+                self.members.iter().filter(|(_, it)| it.get("duty").is_some_and(|it| it == duty));
+            let names = members.map(|(id, member)| match member.get("entries_behind") {
+                Some(entries) if entries != "0" => format!("{id} ({entries} entries behind)"),
+                _ => id.clone(),
+            });
+            Vec::from_iter(names).join(", ")
+        };
+        let lines = [
+            ("leader", self.stat("leader").to_owned()),
+            ("followers", with_duty("follower")),
+            ("spares", with_duty("spare")),
+            ("keys", self.stat("keys").to_owned()),
+            ("set-up", self.stat("set_up").to_owned()),
+        ];
+        let given = lines.iter().filter(|(_, value)| !value.is_empty());
+        given.fold(String::new(), |text, (name, value)| text + name + ": " + value + "\n")
     }
 
     /// A line for each weak setting of the node, and for each member whose clock is off.

@@ -167,6 +167,9 @@ mod tests {
             redis-port = 6379
             sentinel-port = 26379
             replica-port = 6380
+            announce-host = "db1.example.org"
+            strict-health = true
+            restart-wait = "20s"
             http-port = 8080
             redis-cluster = true
             sentinel-names = ["cache", "jobs"]

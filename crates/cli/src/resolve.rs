@@ -6,6 +6,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use ringlane_config::LaterSettings;
 use ringlane_config::settings::{ConfigSection, OnlyPassword, SettingInputs, SettingValue};
 use ringlane_config::size::Size;
 use ringlane_config::tls::TlsConfig;
@@ -34,6 +35,8 @@ mod tls;
 pub struct Resolution {
     /// Checked and ready to run.
     pub config: Config,
+    /// The settings that `config` has no place for.
+    pub later: LaterSettings,
     /// Sentences for the log.
     pub notes: Vec<String>,
 }
@@ -91,7 +94,15 @@ fn complete(
         return Err(CliError(port.to_string()));
     }
     notes.extend(weak_settings::find(&config).into_iter().map(|it| it.text));
-    Ok(Resolution { config, notes })
+    Ok(Resolution { config, later: later_settings(inputs), notes })
+}
+
+fn later_settings(inputs: SettingInputs) -> LaterSettings {
+    let mut later = LaterSettings::default();
+    later.announce_host = inputs.announce_host;
+    later.strict_health = inputs.strict_health;
+    later.restart_wait = inputs.restart_wait;
+    later
 }
 
 /// A configuration in which only the addresses and the switches of TLS are complete.
@@ -457,7 +468,7 @@ mod tests {
         assert_eq!(config("--cpus 1,1", &host()).cpus, [1, 1]);
         let text = complaint("-t 3 --cpus 4,5");
         assert!(text.contains("--cores 3") && text.contains("4-5"), "{text}");
-        let Resolution { config, notes } = resolve(settings("-t 5"), &host()).expect("valid");
+        let Resolution { config, notes, .. } = resolve(settings("-t 5"), &host()).expect("valid");
         assert_eq!(config.cpus, [0, 1, 4, 5]);
         assert!(notes[0].contains("4 cores instead of 5"), "{notes:?}");
     }

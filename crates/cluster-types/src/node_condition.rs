@@ -50,6 +50,7 @@ pub struct NodeCondition {
     pub ports: RolePorts,
     /// The keys that it has evicted.
     pub evictions: u64,
+    entries_behind: u64,
 }
 
 impl NodeCondition {
@@ -57,6 +58,17 @@ impl NodeCondition {
     #[must_use]
     pub fn with(self, problem: Problem, is_present: bool) -> Self {
         Self { problems: self.problems | (u32::from(is_present) << problem as u32), ..self }
+    }
+
+    /// Sets [`Self::entries_behind`].
+    #[must_use]
+    pub fn behind_by(self, entries: u64) -> Self {
+        Self { entries_behind: entries, ..self }
+    }
+
+    /// In a store, the entries of the log that the node has yet to store. Its leader reports that.
+    pub fn entries_behind(self) -> u64 {
+        self.entries_behind
     }
 
     /// Whether the node has this problem.
@@ -89,6 +101,7 @@ impl NodeCondition {
         Ok(Self {
             problems,
             evictions: reader.u64()?,
+            entries_behind: 0,
             ports: RolePorts { sentinel, replica },
             copy: (percent < 100).then_some(CopyProgress { percent, seconds_left }),
         })

@@ -18,7 +18,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::manager_notice::{ManagerNotice, Replicated};
 use super::membership::{Membership, MembershipEvent};
-use super::message::{Messages, NodeMessage};
+use super::message::{LiveChangesMessage, Messages, NodeMessage};
 use super::roster::{Roster, RosterChange, RosterMember};
 use super::roster_consensus::{
     ConsensusEffect, ConsensusEvent, ConsensusMessage, RosterConsensus, Situation,
@@ -509,6 +509,10 @@ impl ClusterManager {
     ) {
         for message in Messages::new(bytes) {
             let Ok(Ok(message)) = message.map(NodeMessage::read) else { return };
+            if let Some(message) = LiveChangesMessage::of(&message) {
+                effects.push(ManagerEffect::LiveChanges { from, message });
+                continue;
+            }
             match message {
                 NodeMessage::Query { ticket, .. } => {
                     effects.push(health_checks::reply(from, ticket))

@@ -26,6 +26,7 @@ mod collection;
 mod lease;
 mod leave;
 mod legacy;
+mod live_changes;
 mod node;
 mod outcome;
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use leave::{ForgottenNode, LeaveMessage};
 pub use legacy::intent::{IntentMessage, KeyReport, ReplicaReport, Sighting};
 pub use legacy::intent::{put_rows, read_rows};
 pub use legacy::migration::{MigrationMessage, MigrationStage};
+pub use live_changes::LiveChangesMessage;
 pub use node::{LoadedLog, MessageOrigin, NodeMessage};
 pub use outcome::{ForwardOutcome, ReadOutcome, WriteOutcome};
 pub use transaction::{CommitState, Entry, TransactionMessage};

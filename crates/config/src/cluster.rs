@@ -32,6 +32,10 @@ use ringlane_ring::{
 };
 use ringlane_types::key::{Database, Databases};
 
+/// The default of `--rebalance-rate`.
+#[doc(hidden)]
+pub const REBALANCE_BYTES_PER_SECOND: u64 = 32 * MIB;
+
 /// Default name of a cluster.
 pub const CLUSTER_NAME: &str = "ringlane";
 /// Maximum points of a node per unit of weight, so that the rings of large clusters stay small.
@@ -256,7 +260,7 @@ impl ClusterConfig {
             link_bytes_max: 64 * MIB,
             operation_bytes_max: 128 * MIB,
             links_per_core: crate::descriptors::LINKS_PER_CORE,
-            rebalance_bytes_per_second: 32 * MIB,
+            rebalance_bytes_per_second: REBALANCE_BYTES_PER_SECOND,
             leave_timeout: Duration::from_secs(3),
             hot_keys: HotKeyConfig::default(),
         }

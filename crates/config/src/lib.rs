@@ -52,7 +52,7 @@ pub use limits::redis_limits::RedisLimits;
 pub use listener::{ListenerKind, ListenerReach, TransportKind};
 pub use logging::{LogFormat, LogLevel};
 #[doc(hidden)]
-pub use node_config::NodeConfig;
+pub use node_config::{LaterSettings, NodeConfig};
 use notifications::Notifications;
 pub use persistence::journal::{Fsync, JournalConfig};
 pub use persistence::snapshots::{SnapshotConfig, SnapshotSchedule};

@@ -139,6 +139,20 @@ pub fn is_agreed(name: &str) -> bool {
     matches!(name, "write-quorum" | "read-quorum")
 }
 
+/// Whether the setting with this name decides what a client sees, so that all nodes of a store must have the same value.
+#[doc(hidden)]
+pub fn decides_results(name: &str) -> bool {
+    let is_about_process =
+        matches!(name, "busy-poll" | "log" | "max-connections" | "rebalance-rate");
+    !(is_about_process || is_agreed(name) || name.starts_with("hot-key-"))
+}
+
+/// The name of the setting that an assignment sets.
+#[doc(hidden)]
+pub fn setting_of((name, _): &Assignment) -> &str {
+    if name == crate::settings::redis::LITTLE_MEMORY { "memory" } else { name }
+}
+
 /// The names of all, separated by commas.
 pub fn names() -> String {
     LIVE.iter().map(|setting| setting.name).collect::<Vec<_>>().join(", ")

@@ -4,9 +4,24 @@ use std::ops::Deref;
 
 use crate::Config;
 
-/// A node's settings at its start. The fields are private, so a new one breaks no program.
+/// The settings that [`Config`] has no place for. The default is the behaviour of 0.3.0.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LaterSettings {
+    /// The name that Sentinel and Redis Cluster clients are given instead of this node's IP address.
+    pub announce_host: Option<String>,
+    /// Whether `/health` has the meaning of `/safe-to-stop`.
+    pub strict_health: bool,
+    /// How long after its start the node waits for the members that may have the only copy of writes, if
+    /// all nodes have restarted. `None` for no limit.
+    pub restart_wait: Option<std::time::Duration>,
+}
+
+/// A node's settings at its start. Some fields are private, so a new one breaks no program.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
+    /// The settings beside those of [`Config`].
+    pub later: LaterSettings,
     released: Config,
     sentinel_port: Option<u16>,
     replica_port: Option<u16>,
@@ -21,6 +36,7 @@ impl From<Config> for NodeConfig {
             replica_port: released.replica_port(),
             followed_prefixes: released.followed_prefixes(),
             is_join_only: released.is_join_only(),
+            later: LaterSettings::default(),
             released,
         }
     }

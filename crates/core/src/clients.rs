@@ -170,6 +170,12 @@ impl Clients {
         }
     }
 
+    /// The number of connections whose input waits.
+    pub(crate) fn count_held_back(&self) -> usize {
+        let connections = (0..self.table.slots()).filter_map(|index| self.table.get(index));
+        connections.filter(|it| it.input == Input::HeldBack && !it.pending.is_empty()).count()
+    }
+
     /// Gives a connection its `CLIENT ID`, when it first sends something or is listed. Cores accept
     /// at the same time, so the order of accepting is not that in which a client has connected.
     #[inline]

@@ -66,6 +66,8 @@ pub(crate) struct CoreState {
     layers: LayerTurn,
     rate_limiters: RateLimiters,
     logins: CoreLogins,
+    /// The orders that this core has carried out.
+    orders: crate::node::live_changes::CoreOrders,
     node_commands: NodeCommands,
     blocked_pops: BlockedPops,
     replica_waits: ReplicaWaits,
@@ -98,6 +100,7 @@ impl CoreState {
             layers: LayerTurn::default(),
             rate_limiters: RateLimiters::new(config.per_address),
             logins: CoreLogins::default(),
+            orders: Default::default(),
             node_commands: NodeCommands::default(),
             blocked_pops: BlockedPops::new(config, engine.coordinator().is_some()),
             replica_waits: ReplicaWaits::default(),

@@ -50,6 +50,7 @@ use watchers::Watchers;
 pub mod clock;
 pub mod condition;
 pub(crate) mod core_conditions;
+pub mod live_changes;
 pub mod manager_reports;
 pub mod members;
 pub(crate) mod node_view;
@@ -134,8 +135,10 @@ pub struct SharedNode {
     pub users_file: SharedUsersFile,
     /// Wakes the thread that verifies passwords.
     pub verification_wanted: Condvar,
-    /// Counts changes of users and verified passwords.
+    /// Counts changes of users, verified passwords, and the progress of live changes.
     user_news: AtomicU64,
+    /// It is locked before `logins`, `settings` and `audit`.
+    live_changes: Mutex<live_changes::LiveChanges>,
     audit: Mutex<AuditLog>,
     /// Copied on write while it has a reader, so that no core waits for a reader.
     slow_log: Mutex<Arc<SlowLog>>,
@@ -245,6 +248,7 @@ impl SharedNode {
             logs_changes: replicated_log.is_some() || config.journal.is_some(),
             manager_reports: ManagerReports::default(),
             user_news: AtomicU64::new(0),
+            live_changes: Mutex::default(),
             audit: Mutex::default(),
             stalls: Mutex::default(),
             slow_log: Mutex::new(Arc::new(SlowLog::new(config.slow_log))),
@@ -424,7 +428,7 @@ impl SharedNode {
         self.announce_user_news();
     }
 
-    /// Notifies all cores that users have changed, or a password has been verified.
+    /// Notifies all cores that users have changed, a password has been verified, or a live change has made progress.
     pub fn announce_user_news(&self) {
         self.user_news.fetch_add(1, Ordering::SeqCst);
         self.wake_all();
@@ -437,7 +441,7 @@ impl SharedNode {
     }
 
     /// The latest refusals of logins and commands.
-    pub fn audit(&self) -> MutexGuard<'_, AuditLog> {
+    fn audit(&self) -> MutexGuard<'_, AuditLog> {
         self.audit.lock().expect("a panic ends the process")
     }
 
@@ -470,7 +474,7 @@ impl SharedNode {
 
     /// Logs and audits a login that was refused; `source` is `None` for the unix socket.
     pub fn record_refused_login(&self, name: &[u8], source: Option<IpAddr>, why: LoginRefusal) {
-        self.audit().record(AuditEvent::of_command("auth", "AUTH", name), 1, self.clock.now());
+        self.record_denial(AuditEvent::of_command("auth", "AUTH", name), 1);
         let whence = source.map_or("the unix socket".to_owned(), |source| source.to_string());
         let line = format_args!("refused a login from {whence}: {}", why.sentence());
         self.log_fields(log::Level::Warn, LogKind::Login, source, &[("client", &whence)], line);

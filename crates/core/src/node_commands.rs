@@ -45,6 +45,7 @@ use walks::{Delivery, WalkInProgress};
 
 pub(crate) mod acl;
 mod backups;
+mod changes;
 pub(crate) mod channel_queries;
 pub(crate) mod client_queries;
 pub(crate) mod cluster_flush;
@@ -99,6 +100,8 @@ pub(crate) struct NodeCommands {
     saves: Vec<(ReplyTo, SaveTicket)>,
     /// Commands that wait for the users file, one per connection.
     users_file_jobs: Vec<(ReplyTo, Arc<UsersFileJob>)>,
+    /// Commands that wait for the other nodes to confirm a change, one per connection.
+    changes: Vec<(ReplyTo, command_plan::AwaitedChange)>,
     /// Delayed replies of a test-only command, with their due times.
     #[cfg(test)]
     later: Vec<(Instant, ReplyTo)>,
@@ -207,6 +210,7 @@ impl NodeCommands {
             Job::Reload(reload) => self.await_reload(cx.clients, to, reload),
             Job::Page(head, user) => pages::request(cx, PageRequest { to, head, user }, mesh),
             Job::Save(ticket) => self.await_save(cx.clients, to, ticket),
+            Job::Change(change) => self.await_change(cx.clients, to, change),
             Job::Backup => self.await_backup(cx, to),
             Job::UsersFile(job) => self.await_users_file(cx.clients, to, job),
             Job::Shared(text) => self.deliver_shared(cx, to, text),

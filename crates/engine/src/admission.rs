@@ -393,6 +393,11 @@ impl Engine {
         self.record_adjustments();
     }
 
+    /// Whether the commands that may write are held back.
+    pub fn pauses_writes(&self) -> bool {
+        self.admission.writes_paused_until.is_some()
+    }
+
     /// Ends a pause of writes that is over. If so, the caller must feed the held connections again.
     pub fn end_write_pause(&mut self, now: Instant) -> bool {
         let is_over = self.admission.writes_paused_until.is_some_and(|until| until <= now);

@@ -11,7 +11,7 @@
 //!
 //! While no leader is heard, a read that accepts a replica's value *bypasses* the tunnel.
 
-use ringlane_protocol::resp::TransactionCommand;
+use ringlane_protocol::resp::{RespQuery, TransactionCommand};
 use ringlane_protocol::{AdminCommand, Context, Decoder, Step};
 
 use crate::admission::placement::{
@@ -26,7 +26,6 @@ mod message;
 mod state;
 mod tunnels;
 
-pub use crate::admission::placement::is_event_setting;
 pub use message::{PIECE_BYTES, TUNNEL, ToLeader, ToOrigin, TunnelId, TunnelMessage, WINDOW_BYTES};
 pub use state::InputEnd;
 pub use tunnels::{ClientFacts, ReturnedCommand, Route, TunnelCounters, Tunnels, Verdict};
@@ -44,7 +43,7 @@ pub(crate) enum Next {
 impl Session {
     /// Whether the client expects messages or invalidations, from this node or from the leader.
     pub fn is_listening(&self) -> bool {
-        self.has_subscribed() || self.decoder.is_listening()
+        self.has_subscribed() || self.decoder.is_listening() || self.listens_at_leader()
     }
 
     /// Whether a forwarded command may be waiting for an element.
@@ -125,7 +124,11 @@ impl Engine {
             session.tunnel = TunnelUse::None;
         }
         let step = session.decoder.next_restartable(&input[*at..], context);
-        let place = place_of(&step, session);
+        let place = match place_of(&step, session) {
+            Place::LeaderIfAny if self.tunnels.has_route() => Place::Leader,
+            Place::LeaderIfAny => Place::Here,
+            place => place,
+        };
         if place != Place::Either {
             session.decoder.restart_command();
             if self.tunnels.is_remote(connection)
@@ -283,7 +286,9 @@ impl Engine {
 fn may_forward(step: &Step<'_>, session: &Session) -> bool {
     match place_of(step, session) {
         Place::Here => false,
-        Place::Leader => !(session.has_subscribed() && changes_listening(step)),
+        Place::Leader | Place::LeaderIfAny => {
+            !(session.has_subscribed() && changes_listening(step))
+        }
         // The leader checks no credentials, so it would execute a request that this node refuses.
         Place::Either => !matches!(session.decoder, Decoder::Http(_)),
     }
@@ -304,6 +309,13 @@ fn record_forwarded(
             TransactionCommand::Watch(_) => decoder.record_remote_watch(),
             _ => {}
         }
+    }
+    if let (
+        Step::Admin { command: AdminCommand::Resp(RespQuery::Monitor(_)), .. },
+        Decoder::Resp(decoder),
+    ) = (step, &mut session.decoder)
+    {
+        decoder.begin_monitor();
     }
     if may_block(step) {
         session.tunnel = TunnelUse::Blocking;

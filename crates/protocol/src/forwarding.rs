@@ -65,6 +65,11 @@ impl Decoder {
         self.is_tracking() || matches!(self, Decoder::Resp(decoder) if decoder.is_subscribed())
     }
 
+    /// Whether the client has sent MONITOR.
+    pub fn is_monitor(&self) -> bool {
+        matches!(self, Decoder::Resp(decoder) if decoder.is_monitor())
+    }
+
     /// Makes the next EXEC fail as after a conflict, if the client watches any keys.
     pub fn lose_watches(&mut self) {
         if let Decoder::Resp(decoder) = self {

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::shared::SharedReplication;
 use ringlane_cluster::roster::RosterChange;
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
@@ -53,6 +52,9 @@ pub trait Host {
     /// Has the health of a silent leader checked.
     fn check_health(&self, leader: NodeKey);
 
+    /// The `--rebalance-rate` of another node, unless that is the default.
+    fn copy_rate_of(&self, node: NodeKey) -> Option<u64>;
+
     /// Asks for a snapshot, if the node takes any.
     fn request_snapshot(&self);
 
@@ -63,10 +65,10 @@ pub trait Host {
     fn record_members(&self, metadata: &RecoveryMetadata);
 
     /// The setting `notify-keyspace-events`.
-    fn event_setting(&self, log: &SharedReplication) -> EventSetting;
+    fn event_setting(&self) -> EventSetting;
 
     /// Takes over another node's setting, unless this node has a later one or the letters are invalid.
-    fn adopt_event_setting(&self, other: EventSetting, log: &SharedReplication);
+    fn adopt_event_setting(&self, other: EventSetting);
 }
 
 /// The mesh, as one core reaches the other threads through it.
@@ -108,7 +110,7 @@ pub trait Journal: Send + Sync {
 /// A value of `notify-keyspace-events`. Of two that differ, the greater one wins on all nodes.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EventSetting {
-    /// See [`SharedReplication::events_version`].
+    /// See [`events_version`](crate::shared::SharedReplication::events_version).
     pub version: u64,
     /// The classes of events.
     pub letters: String,

@@ -251,6 +251,9 @@ impl Replicator {
         }
         status.leader = worst.succession.term().map(|it| it.leader.into());
         status.lags_since = lags_since;
+        if single.is_some() {
+            status.entries_behind = worst.entries_behind();
+        }
     }
 
     /// Handles a notice of the cluster manager.
@@ -673,7 +676,6 @@ impl Work {
                 false => 1,
             };
         let shares: u64 = self.groups.awake().filter(|it| is_copying(it)).map(shares_of).sum();
-        let rate = cx.config().rebalance_bytes_per_second.div_ceil(shares.max(1));
         let has_learners = self.groups.awake().any(|group| group.is_learning(cx));
         let spare = if has_learners {
             SpareMemory::of(self.groups.iter(), cx)
@@ -685,8 +687,18 @@ impl Work {
         }
         for group in self.groups.awake_mut() {
             group.limit_to(spare, cx);
+            let rate = copy_rate(group, cx).div_ceil(shares.max(1));
             // Clients wait for a copy without which no quorum exists.
             group.store_changes(group.is_open().then(|| rate.saturating_mul(shares_of(group))), cx);
         }
     }
+}
+
+/// The bytes per second that this node may send in all, as far as the copies of `group` are concerned: the lowest
+/// rate that their receivers have chosen, unless an operator has changed this node's own.
+fn copy_rate(group: &Group, cx: &GroupContext<'_, '_>) -> u64 {
+    let own = cx.config().rebalance_bytes_per_second;
+    let chosen = group.around.copies.subscribers().filter_map(|it| cx.host.copy_rate_of(it.into()));
+    let started = || cx.host.config().cluster.as_ref().map(|it| it.rebalance_bytes_per_second);
+    chosen.min().filter(|_| started() == Some(own)).unwrap_or(own)
 }

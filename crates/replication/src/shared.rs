@@ -128,6 +128,8 @@ pub struct LogStatus {
     pub is_empty: bool,
     /// On the leader, since when some member has not kept up with the log.
     pub lags_since: Option<Instant>,
+    /// On the leader of a store, the entries that each member has yet to store.
+    pub entries_behind: Vec<(NodeKey, u64)>,
     /// How often it has begun to copy all keys.
     pub full_copies: u64,
     /// How often it has taken back entries by copying their keys.
@@ -425,7 +427,7 @@ pub struct SharedReplication {
     /// The leader needs such a follower for its write quorum.
     pub are_followers_full: AtomicBool,
     /// When `notify-keyspace-events` was last set on any node, in milliseconds; 0 for the value that this
-    /// node has started with. It changes only under the lock of the settings.
+    /// node has started with.
     pub events_version: AtomicU64,
     /// The number of the last part of any copy. A reply can outlast its group.
     pub(crate) last_part: AtomicU64,

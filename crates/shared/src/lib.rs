@@ -8,6 +8,7 @@
 pub mod audit;
 pub mod published_stats;
 pub mod quota;
+pub mod register;
 pub mod shared_backups;
 pub mod shared_journal;
 pub mod shared_snapshots;

@@ -86,7 +86,9 @@ impl SimNode {
             },
             replicated_log: shape.replicated_log,
         };
-        let state = Arc::new(SharedNode::new(config.into(), parts));
+        let mut config = ringlane_config::NodeConfig::from(config);
+        config.later = shape.later.clone();
+        let state = Arc::new(SharedNode::new(config, parts));
         let script_host = setup::script_host(&state, &meshes[0], secret.clone());
         let mut engines = Vec::from_iter((0..cores).map(|core| {
             let mut engine = setup::engine(&state, core, hash_seed, Rc::new(secret.clone()));

@@ -34,6 +34,8 @@ pub struct Shape {
     pub has_groups: bool,
     /// The settings of every node, apart from its name, role and addresses.
     pub config: Config,
+    /// The settings that `config` has no place for.
+    pub later: ringlane_config::LaterSettings,
 }
 
 impl Shape {
@@ -60,6 +62,7 @@ impl Shape {
             replicated_log: None,
             has_groups: false,
             config,
+            later: Default::default(),
         }
         .with_memory(cores as u64 * (16 << 20))
     }

@@ -78,6 +78,14 @@ fn parse_digest(digits: &[u8]) -> Option<[u8; 32]> {
     digits.chunks(2).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok()
 }
 
+/// The SHA-256 digest of the password that a rule names. `None` if its digits are invalid.
+fn digest_of_rule(rule: &[u8]) -> Option<[u8; 32]> {
+    match rule {
+        [b'#' | b'!', digits @ ..] => parse_digest(digits),
+        _ => Some(Sha256::digest(rule.get(1..).unwrap_or_default()).into()),
+    }
+}
+
 /// Credentials without the password itself.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Attempt {
@@ -155,11 +163,8 @@ impl Account {
         if rule.len() > PASSWORD_BYTES_MAX + 1 {
             return Err("it is too long");
         }
-        let digest = match rule {
-            [b'#' | b'!', digits @ ..] => parse_digest(digits)
-                .ok_or("a password hash has exactly 64 lower-case hexadecimal digits")?,
-            _ => Sha256::digest(rule.get(1..).unwrap_or_default()).into(),
-        };
+        let digest = digest_of_rule(rule)
+            .ok_or("a password hash has exactly 64 lower-case hexadecimal digits")?;
         let password = fast_hash(&self.user.name, &digest);
         match &rule.to_ascii_lowercase()[..] {
             b"on" => self.is_enabled = true,
@@ -424,11 +429,13 @@ impl Users {
 }
 
 mod logins;
+mod parts;
 mod rights;
 
 pub use logins::{
     LoginRefusal, Logins, Verification, WRONG_LOGINS_MAX, WRONG_LOGINS_SPAN, network,
 };
+pub use parts::UserPart;
 pub use rights::{Denial, KeyUse, Rights};
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ impl Admin {
         rule: &str,
     ) -> HttpResponse {
         let event = AuditEvent::of_command(denial.name(), &command.to_lowercase(), &user.name);
-        self.node.audit().record(event, 1, self.node.clock.now());
+        self.node.record_denial(event, 1);
         self.node.admin_denials.fetch_add(1, Ordering::Relaxed);
         let name = user.name.escape_ascii();
         let line = format_args!("refused {command} of user {name} on the admin port");

@@ -12,7 +12,9 @@ use super::Admin;
 use crate::server::control::control_mesh::StatsRequest;
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus};
 use ringlane_cluster::view::View;
+use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::status::Health;
+use ringlane_cluster_types::term::Term;
 use ringlane_config::Config;
 use ringlane_metrics::stats::health::NodeStatus;
 use ringlane_metrics::stats::json::{self as stats_json, SCHEMA, TOPICS};
@@ -74,9 +76,12 @@ pub(super) struct DistributionPage {
 }
 
 impl DistributionPage {
-    fn of(&mut self, view: &Arc<View>) -> Value {
+    fn of(&mut self, view: &Arc<View>, config: &Config) -> Value {
         if self.view.as_ptr() != Arc::as_ptr(view) {
             *self = Self { view: Arc::downgrade(view), page: shares(view.ring()) };
+            if let Some(group) = view.roster().term().filter(|_| config.mode().leads_all_keys()) {
+                place_on_leader(&mut self.page, view.ring(), &group.term);
+            }
         }
         self.page.clone()
     }
@@ -103,7 +108,9 @@ impl Admin {
             JsonPage::History => self.history.borrow().page(self.node.clock.uptime()),
             JsonPage::Clients => self.clients(user).await?,
             JsonPage::ClusterStatus => self.with_snapshot(StatsRequest::Totals, members).await?,
-            JsonPage::ClusterDistribution => self.distribution.borrow_mut().of(&self.view()?),
+            JsonPage::ClusterDistribution => {
+                self.distribution.borrow_mut().of(&self.view()?, &self.node.config)
+            }
             JsonPage::ClusterRing => {
                 place(&*self.view()?, &wanted_key(request)?, &self.node.config)
             }
@@ -148,6 +155,7 @@ impl Admin {
         let config = &self.node.config;
         json!({
             "user": user.map(|user| String::from_utf8_lossy(&user.name)),
+            "set_up": config.mode().set_up(),
             "node_id": config.cluster.as_ref().map(|cluster| &*cluster.node_id),
             "persistence": config.snapshots.is_some(),
             "databases": config.limits().databases,
@@ -259,6 +267,22 @@ fn shares(ring: &Ring) -> Value {
         "owners": owners.collect::<Value>(),
         "sampleSize": SAMPLE_KEYS,
     })
+}
+
+/// Corrects the ring's shares for a store, whose leader and followers have all keys.
+fn place_on_leader(page: &mut Value, ring: &Ring, term: &Term) {
+    let replicas = term.members.nodes();
+    for (at, node) in ring.nodes().iter().enumerate() {
+        let id = NodeKey::of(&node.id).into();
+        let leads = id == term.leader;
+        let row = &mut page["nodes"][at];
+        row["keys"] = f64::from(leads).into();
+        row["sampled"] = (u32::from(leads) * SAMPLE_KEYS).into();
+        row["copies"] = (f64::from(replicas.contains(&id)) / replicas.len() as f64).into();
+        if leads {
+            page["owners"] = vec![at; OWNER_SAMPLES as usize].into();
+        }
+    }
 }
 
 fn place(view: &View, key: &[u8], config: &Config) -> Value {

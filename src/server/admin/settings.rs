@@ -4,16 +4,20 @@
 //! own machine, since its admin port may be open to more people than its client ports are. No node
 //! accepts changes from a web page.
 
+use std::time::Duration;
+
 use serde_json::{Map, Value, json};
 
 use super::Admin;
 use super::login::Visitor;
 use super::reports::{bad_request, json_response};
 use crate::server::control::control_mesh::StatsRequest;
+use crate::server::control::tasks;
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_config::describe;
 use ringlane_config::live::{self, Assignment, SettingChange};
 use ringlane_config::values::printable;
+use ringlane_core::node::live_changes::{ChangeTicket, ChangedSettings};
 use ringlane_protocol::resp::RespCommand;
 
 /// Longest body of a change in bytes; a longer one is refused unread.
@@ -53,7 +57,7 @@ impl Admin {
     /// Changes settings, and reports which ones have changed.
     ///
     /// # Errors
-    /// The error response; no setting has changed then.
+    /// The error response. No setting has changed then, unless it says that another node lacks the change.
     pub(super) async fn change(
         &self,
         request: &HttpRequest<'_>,
@@ -77,14 +81,28 @@ impl Admin {
         let mut wanted = read(body).map_err(|why| bad_request(&why))?;
         let agreed = self.agree_on_quorums(&wanted, &by).await?;
         wanted.retain(|(name, _)| !live::is_agreed(name));
-        let mut changes =
+        let ChangedSettings { mut changes, ticket } =
             self.node.change_settings(&wanted, &by).map_err(|why| bad_request(&why))?;
+        if let Some(ticket) = ticket {
+            self.await_other_nodes(&ticket).await?;
+        }
         changes.extend(agreed);
         // A core that has replied has applied the settings. A late core will apply them too.
         let _ = self.collect(StatsRequest::Totals).await;
         let row =
             |SettingChange { name, old, new }| json!({ "name": name, "old": old, "new": new });
         Ok(json_response(json!({ "changed": changes.into_iter().map(row).collect::<Value>() })))
+    }
+
+    async fn await_other_nodes(&self, ticket: &ChangeTicket) -> Result<(), HttpResponse> {
+        loop {
+            match self.node.outcome_of(ticket) {
+                Some(outcome) => {
+                    return outcome.map_err(|why| HttpResponse::text(HttpStatus::Conflict, &why));
+                }
+                None => tasks::sleep(Duration::from_millis(5)).await,
+            }
+        }
     }
 
     /// Validates `wanted`, then gets the cluster to agree on any new quorums. Quorums change first,

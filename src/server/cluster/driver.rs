@@ -208,6 +208,7 @@ impl ClusterDriver {
             let before = state.manager.next_deadline();
             state.manager.set_clocks(clocks);
             state.manager.handle(event, now, &mut effects);
+            self.node.exchange_changes(&state.manager, &mut effects);
             if state.manager.next_deadline() < before || before.is_none() {
                 self.deadline_moved();
             }
@@ -243,6 +244,7 @@ impl ClusterDriver {
                     link.send(&bytes);
                 }
             }
+            ManagerEffect::LiveChanges { .. } => unreachable!("the node has taken these"),
             ManagerEffect::AdjustClock(adjustment) => self.node.clock.adjust(adjustment),
             ManagerEffect::ProbeListener { node, address } => self.probe_listener(node, address),
             ManagerEffect::Link { node, address, wanted: true, .. } => {

@@ -205,9 +205,7 @@ fn remote_clients_count_against_the_leaders_connection_limit() {
 #[test]
 fn what_a_tunnel_cannot_carry_is_an_error() {
     let mut group = form();
-    for commands in
-        ["CONFIG SET notify-keyspace-events KEA timeout 0", "SUBSCRIBE +sdown; SUBSCRIBE news"]
-    {
+    for commands in ["SUBSCRIBE +sdown; SUBSCRIBE news", "HELLO 3; SUBSCRIBE +sdown; MONITOR"] {
         let mut client = group.client(1, "PING");
         let reply = group.ask(&mut client, commands);
         assert!(error_of(&reply).is_some_and(|it| it.contains(" need ")), "{commands}: {reply:?}");

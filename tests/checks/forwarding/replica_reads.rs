@@ -99,8 +99,12 @@ fn a_replica_hides_what_has_expired_and_keeps_it_for_the_log() {
 #[test]
 fn a_node_without_a_whole_replica_serves_no_read() {
     let mut group = form_with(|shape| shape.routers = 1);
-    let limit = group.call_at(1, &[words("CONFIG SET maxmemory 4194304")]).unwrap();
-    assert_eq!(error_of(&limit[0]), None);
+    group
+        .simulation
+        .node(1)
+        .state
+        .change_own_settings(&[("memory".into(), "4MiB".into())], "a test")
+        .unwrap();
     (0..8).for_each(|key| _ = group.call(&format!("SETRANGE key{key} 999999 x")));
     group.simulation.pass(SECOND / 10);
     assert!(group.status(1).store_failures > 0);

@@ -124,13 +124,17 @@ fn a_node_that_may_have_lost_writes_does_not_stand_for_a_dead_one() {
 fn a_restarted_node_lets_only_one_side_of_a_broken_link_decide() {
     let mut group = store(1);
     group.call("INCR count");
+    let before = [0, 2].map(|node| group.status(node).full_copies);
     group.simulation.crash(1);
     group.simulation.inject(Fault::Cut(2), 0, 15 * SECOND);
     group.simulation.pass(8 * SECOND);
     group.simulation.start(1);
     group.await_health();
     assert_eq!(group.call("INCR count"), Number(2));
-    assert!((0..3).all(|node| group.status(node).full_copies <= 1));
+    // Either side may win, and only the other copies the keys.
+    let after = [0, 2].map(|node| group.status(node).full_copies);
+    assert!(after[0] + after[1] <= before[0] + before[1] + 1, "from {before:?} to {after:?}");
+    assert!(group.status(1).full_copies <= 1);
 }
 
 #[test]

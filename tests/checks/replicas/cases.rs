@@ -38,8 +38,9 @@ fn begin(group: &mut Group, node: usize, command: &str) -> Connection {
 }
 
 fn set_memory(group: &mut Group, node: usize, bytes: usize) {
-    let replies = group.call_at(node, &[words(&format!("CONFIG SET maxmemory {bytes}"))]).unwrap();
-    assert_eq!(error_of(&replies[0]), None);
+    let wanted = [("memory".into(), format!("{}KiB", bytes >> 10))];
+    group.simulation.node(node).state.change_own_settings(&wanted, "a test").unwrap();
+    group.call_at(node, &[words("PING")]).unwrap();
 }
 
 #[test]

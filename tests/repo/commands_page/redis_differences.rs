@@ -101,7 +101,9 @@ pub fn difference(command: RespCommand) -> &'static str {
             "Every node appears as a master, unless the cluster has a leader."
         }
         ClusterCountKeysInSlot | ClusterGetKeysInSlot => "Scans the node, including replicas.",
-        AclSetUser | AclDelUser => "This node only, until a restart or reload, unless saved.",
+        AclSetUser | AclDelUser => {
+            "Reaches [all nodes](access.md#users-in-a-cluster), and lasts until they restart or reload, unless saved."
+        }
         AclLoad => "Reads this node's `--auth-file`.",
         AclSave => "Needs an `--auth-file` [in Redis' format](../security.md#users).",
         AclList => "Omits password hashes.",
@@ -117,7 +119,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         LatencyLatest | LatencyHistory => "Reports [stalls](diagnostics.md#stalls) above 2 ms.",
         LatencyHistogram => "Measures from arrival to reply.",
         ConfigSet => {
-            "Only this node's [live settings](configuration.md#live-settings). A cluster with a leader shares `notify-keyspace-events`."
+            "Only [live settings](configuration.md#live-settings), of this node or of a whole store."
         }
         Time => "Millisecond resolution.",
         _ => "",

@@ -148,8 +148,17 @@ pub(super) fn members(cluster: &Stats) -> Table {
         ("address", "address", Text),
         ("zone", "zone", Text),
     ];
+    const OF_STORE: &[Column] = &[
+        ("node", "id", Text),
+        ("state", "state", Text),
+        ("role", "duty", Text),
+        ("entries behind", "entries_behind", Exact),
+        ("items", "items", Exact),
+        ("address", "address", Text),
+        ("zone", "zone", Text),
+    ];
     Table {
-        columns: COLUMNS,
+        columns: if cluster.text("set_up") == "store" { OF_STORE } else { COLUMNS },
         rows: cluster.rows("member:", Some("id")),
         when_empty: "this node has no cluster",
     }

@@ -347,7 +347,7 @@ impl ClusterManager {
     }
 
     /// Whether `node` is dead and off the roster, but the replicated log still counts on it.
-    pub(super) fn is_departed_holder(&self, node: NodeKey) -> bool {
+    pub fn is_departed_holder(&self, node: NodeKey) -> bool {
         let roster = self.roster().filter(|roster| roster.member(node).is_none());
         roster.is_some_and(|it| it.has_replica_on(node))
             && node != self.identity().key

@@ -171,6 +171,13 @@ pub enum ManagerEffect {
         /// Whether the links are wanted.
         wanted: bool,
     },
+    /// Another node has sent this message, which the node handles itself.
+    LiveChanges {
+        /// The sending node.
+        from: NodeKey,
+        /// The message.
+        message: crate::message::LiveChangesMessage,
+    },
     /// Step or slew this node's time.
     AdjustClock(ClockAdjustment),
     /// Notify all cores of this node.

@@ -91,7 +91,7 @@ impl ClusterManager {
     }
 
     /// Whether at most half of the members are present.
-    fn lacks_majority(&self) -> bool {
+    pub fn lacks_majority(&self) -> bool {
         let members = self.roster().map_or(&[][..], |roster| roster.members());
         2 * members.iter().filter(|member| self.is_present(member)).count() <= members.len()
     }

@@ -18,7 +18,7 @@ use crate::message::NodeMessage;
 use crate::roster::Roster;
 use crate::roster_consensus::ConsensusMessage;
 use ringlane_cluster_types::flushed::Flushed;
-use ringlane_cluster_types::identity::{NodeKey, Role};
+use ringlane_cluster_types::identity::{Identity, NodeKey, Role};
 use ringlane_cluster_types::link::VERSION_MIN;
 use ringlane_types::time::Instant;
 
@@ -44,6 +44,11 @@ impl ClusterManager {
     pub(super) fn living_with_routers(&self) -> impl Iterator<Item = &Known> {
         let routers = self.routers.values().map(|router| &router.known);
         self.living().chain(routers.filter(|known| known.alive))
+    }
+
+    /// The identities of those.
+    pub fn peers(&self) -> impl Iterator<Item = &Identity> {
+        self.living_with_routers().map(|known| &known.identity)
     }
 
     /// Remembers the state of a router. The dead ones are dropped at the limit.

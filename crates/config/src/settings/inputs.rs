@@ -40,6 +40,9 @@ pub struct SettingInputs {
     pub write_quorum: Option<u32>,
     pub read_quorum: Option<u32>,
     pub stand_ins: bool,
+    pub announce_host: Option<String>,
+    pub strict_health: bool,
+    pub restart_wait: Option<std::time::Duration>,
     pub verbose: u8,
 }
 

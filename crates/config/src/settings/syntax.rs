@@ -178,6 +178,8 @@ pub static NODE_ADDRESS: Syntax<NodeAddress> =
     text("ADDR:PORT", |text, _| text.parse(), NodeAddress::to_string);
 pub static NODE_ADDRESSES: Syntax<NodeAddress> =
     text("ADDR:PORT", |text, _| text.parse(), NodeAddress::to_string).with_form(ValueForm::List);
+pub static HOST_NAME: Syntax<String> =
+    text("NAME", |text, _| parsers::host_name(text), String::clone).with_form(ValueForm::String);
 pub static NODE_ID: Syntax<String> = text("NAME", |text, _| parsers::node_id(text), String::clone);
 pub static MEMBERS: Syntax<ListedMember> =
     text("ID=ADDR:PORT", |text, _| parsers::member(text), |it| format!("{}={}", it.id, it.address))

@@ -47,11 +47,30 @@ impl CoreState {
         }
     }
 
-    /// Applies changes of users to their connections, and replies to verified logins.
+    /// Carries out what operators have ordered for the whole store.
+    fn apply_orders(&mut self) {
+        let new = self.view.node().core_orders();
+        let old = std::mem::replace(&mut self.orders, new);
+        if new.statistics_reset != old.statistics_reset {
+            self.reset_counters();
+        }
+        if new.pauses.all != old.pauses.all {
+            self.scheduler.set_pause(new.pauses.all);
+        }
+        if new.pauses != old.pauses {
+            self.engine.pause_writes(None);
+            self.engine.pause_writes(Some(new.pauses.writes).filter(|end| *end > self.view.now()));
+            self.clients.wake_held_back();
+        }
+    }
+
+    /// Applies changes of users to their connections, and replies to verified logins and confirmed changes.
     #[cold]
     pub(super) fn apply_user_news(&mut self, mesh: &mut Mesh) {
+        self.apply_orders();
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         self.logins.apply_changed_users(cx.clients, cx.node);
+        self.node_commands.reply_to_changes(cx);
         for (index, form, plan) in self.logins.take_verified(cx, &mut self.rate_limiters) {
             self.carry_out(index, plan, &ReplyContext::plain(form), mesh);
         }
@@ -237,13 +256,15 @@ impl CoreState {
     }
 
     fn report_stats(&mut self) -> CoreStats {
+        let is_paused = self.scheduler.is_paused(self.view.now()) || self.engine.pauses_writes();
+        let paused_clients = if is_paused { self.clients.count_held_back() } else { 0 };
         let sources = StatsSources {
             stopwatch: self.request_timer.stopwatch(),
             event_loop: &self.event_loop.home(),
             thread: self.event_loop.thread(),
             watchers: self.monitors.count(),
             blocking_keys: self.blocked_pops.key_counts(),
-            blocked_clients: self.blocked_pops.len() + self.replica_waits.len(),
+            blocked_clients: self.blocked_pops.len() + self.replica_waits.len() + paused_clients,
         };
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         self.statistics.report(cx, &sources)

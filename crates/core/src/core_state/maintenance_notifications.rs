@@ -178,7 +178,10 @@ impl MaintenanceNotifications {
         }
         let successors = self.successors.as_ref()?;
         let successor = successors.get(index as usize % successors.len().max(1));
-        let address = successor.filter(|_| wanted == MovingEndpoint::Address).and_then(|to| {
+        // The certificates of nodes that announce names need not be valid for their addresses.
+        let takes_address =
+            wanted == MovingEndpoint::Address && config.later.announce_host.is_none();
+        let address = successor.filter(|_| takes_address).and_then(|to| {
             // Only the main port of another node is known; other ports are assumed to match.
             let here = connection.local_tcp_address()?;
             let port = if here.port() == config.port { to.port } else { here.port() };

@@ -254,6 +254,7 @@ impl CoreState {
         self.node_commands.reply_to_reloads(cx);
         self.node_commands.reply_to_saves(cx);
         self.node_commands.reply_to_users_file_jobs(cx);
+        self.node_commands.reply_to_changes(cx);
         self.node_commands.reply_to_syncs(cx);
         if cx.engine.end_write_pause(cx.now) {
             cx.clients.wake_held_back();

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::core_conditions::CoreCondition;
+use super::manager_reports::ManagerReport;
 use crate::node::SharedNode;
 use copy_meter::{CopyMeter, Reading};
 use ringlane_cluster::manager::ClusterManager;
@@ -27,6 +28,8 @@ pub struct ConditionWatch {
     had_surplus: Option<bool>,
     /// The position at which the journal's disk is behind, and the uptime since which it is there.
     pending: Option<(u64, Duration)>,
+    /// All groups have had a leader that serves, at some time since this node has started.
+    has_served: bool,
 }
 
 impl ConditionWatch {
@@ -41,6 +44,11 @@ impl ConditionWatch {
             .with(Problem::ProvisionalWrites, node.provisional_writes() > 0);
         if let Some(log) = node.running_log() {
             let lag = log.status().lags_since.map(|since| node.clock.now().since(since));
+            self.end_restart_wait(node, log, manager);
+            let lags = log.status().entries_behind.clone();
+            if !lags.is_empty() {
+                node.announce_lags(&lags);
+            }
             condition = condition
                 .with(Problem::StalledLog, self.has_disk_stalled(node))
                 .with(Problem::LaggingReplica, lag >= Some(STALL_MAX))
@@ -56,6 +64,29 @@ impl ConditionWatch {
             None => self.range_transfers(node, &cores),
         };
         condition
+    }
+
+    /// Gives up on the members that have not returned within `--restart-wait` after a restart of all nodes.
+    fn end_restart_wait(
+        &mut self,
+        node: &SharedNode,
+        log: &SharedReplication,
+        manager: &ClusterManager,
+    ) {
+        let status = log.status().clone();
+        self.has_served |= status.has_serving_leader;
+        let is_late = node.config.later.restart_wait.is_some_and(|it| node.clock.uptime() >= it);
+        if self.has_served || !is_late || manager.lacks_majority() {
+            return;
+        }
+        for absent in
+            status.outage.into_iter().flatten().filter(|it| manager.is_departed_holder(*it))
+        {
+            let name = manager.name_of(absent);
+            log::error!(kind = "members";
+                "node {name} has not returned within --restart-wait, and is forgotten: acknowledged writes may be lost");
+            node.report_to_manager(ManagerReport::Forget(absent));
+        }
     }
 
     fn has_disk_stalled(&mut self, node: &SharedNode) -> bool {

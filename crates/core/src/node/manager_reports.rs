@@ -19,8 +19,12 @@ pub enum ManagerReport {
     Proposal(RosterChange),
     /// This leader has fallen silent, and may be busy or hung.
     Silent(NodeKey),
+    /// The cluster is to go on without this absent member.
+    Forget(NodeKey),
     /// Clients have asked a sharded store to flush later.
     DelayFlushes(DelayedFlushes),
+    /// There are [changes](super::live_changes) for the other nodes. Any event sends them.
+    LiveChanges,
     /// See [`ManagerEvent::Migrated`].
     #[expect(missing_docs, reason = "the fields are those of the event")]
     Migrated { core: usize, stamp: u64, stage: MigrationStage },
@@ -38,6 +42,8 @@ impl ManagerReport {
             Self::Proposal(change) => ManagerEvent::Propose(change),
             &Self::Migrated { core, stamp, stage } => ManagerEvent::Migrated { core, stamp, stage },
             Self::DelayFlushes(flushes) => ManagerEvent::DelayFlushes(flushes),
+            Self::LiveChanges => ManagerEvent::Tick,
+            Self::Forget(node) => ManagerEvent::Forget(*node),
             Self::Silent(node) => ManagerEvent::CheckHealth(*node),
         }
     }

@@ -18,7 +18,7 @@ use ringlane_cluster_types::node_condition::RolePorts;
 use ringlane_cluster_types::quorum::Replication;
 use ringlane_cluster_types::status::{Health, MemberStatus};
 use ringlane_metrics::stats::health::alive_and_needed;
-use ringlane_metrics::stats::slot_map::SlotMap;
+use ringlane_metrics::stats::slot_map::{SlotMap, SlotMapNode};
 use ringlane_metrics::stats::{ClusterView, GossipBytes, RingNodeView};
 use ringlane_ring::NODES_MAX;
 
@@ -41,7 +41,10 @@ pub fn publish(
             leader = roster.term().map(|it| NodeKey::from(it.term.leader));
             rank_first(leader, &mut view.ring_nodes);
             let replicas = roster.term().map_or(&[][..], |it| it.term.members.nodes());
-            for (share, member) in view.shares.iter_mut().zip(&view.members) {
+            let lags = node.follower_lags();
+            for (share, member) in view.shares.iter_mut().zip(&mut view.members) {
+                member.condition =
+                    member.condition.behind_by(lags.get(&member.key).copied().unwrap_or(0));
                 let has_keys = replicas.contains(&member.key.into());
                 *share = if has_keys { 1.0 / replicas.len() as f64 } else { 0.0 };
             }
@@ -234,14 +237,18 @@ fn slot_map(
     let ring = manager.view()?;
     let former = node.slot_map();
     let view = if config.is_router() { &with_router(view, me) } else { view };
+    let me = SlotMapNode {
+        id: &config.node_id,
+        has_quorum: alive >= needed,
+        hosts: &node.announced_hosts(),
+    };
     if node.config.mode().leads_all_keys() {
         let leader = ring.roster().term()?.term.leader.into();
-        return Some(SlotMap::of_leader(view, leader, &config.node_id, alive >= needed, former));
+        return Some(SlotMap::of_leader_at(view, leader, &me, former));
     }
     let replica_port = |member: &RingNodeView| role_ports(view, member).replica;
     let ring = ring.ring();
-    let has_quorum = alive >= needed;
-    Some(SlotMap::with_replicas(view, ring, &config.node_id, has_quorum, former, replica_port))
+    Some(SlotMap::of_ring_at(view, ring, &me, former, replica_port))
 }
 
 /// The Sentinel port and the replica port that `member` has reported.

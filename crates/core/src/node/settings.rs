@@ -1,4 +1,4 @@
-//! The node's current settings, and the only way to change them at run time.
+//! The node's current settings.
 //!
 //! A change replaces the whole [`Config`] and increments a counter. Each core checks the counter
 //! once per event-loop iteration, and then applies the settings that concern it. So the request
@@ -13,10 +13,7 @@ use super::{SharedNode, level_filter};
 use ringlane_cluster_types::quorum::AgreedQuorums;
 use ringlane_config::Config;
 use ringlane_config::live::{self, Assignment, SettingChange};
-use ringlane_engine::tunnel::is_event_setting;
 use ringlane_pubsub::SoftLimit;
-use ringlane_replication::host::EventSetting;
-use ringlane_replication::shared::SharedReplication;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::users::Users;
 
@@ -37,11 +34,11 @@ impl SharedNode {
         self.settings_news.load(Ordering::Acquire)
     }
 
-    /// Changes all of these settings or none, and logs the changes. `by` names their source.
+    /// Changes all of these settings or none, on this node alone.
     ///
     /// # Errors
     /// A sentence that says why they cannot be changed.
-    pub fn change_settings(
+    pub fn change_own_settings(
         &self,
         wanted: &[Assignment],
         by: &str,
@@ -53,32 +50,7 @@ impl SharedNode {
         }
         let settings = self.settings.lock().expect("a panic ends the process");
         let new = self.checked(&settings, wanted)?;
-        // Setting the same value counts too: the other nodes may have been started with another.
-        if let Some(log) = &self.replication
-            && (wanted.iter().any(|(name, _)| is_event_setting(name.as_bytes()))
-                || new.notifications.keyspace_events != settings.notifications.keyspace_events)
-        {
-            let next = log.events_version.load(Ordering::SeqCst).saturating_add(1);
-            log.events_version.store(self.clock.now().as_millis().max(next), Ordering::SeqCst);
-        }
         Ok(self.publish(settings, new, by))
-    }
-
-    /// The setting `notify-keyspace-events` of a node that runs this `log`.
-    pub(crate) fn event_setting(&self, log: &SharedReplication) -> EventSetting {
-        event_setting_of(&self.settings.lock().expect("a panic ends the process"), log)
-    }
-
-    /// Takes over another node's setting, unless this node has a later one or the letters are invalid.
-    pub(crate) fn adopt_event_setting(&self, other: EventSetting, log: &SharedReplication) {
-        let settings = self.settings.lock().expect("a panic ends the process");
-        if other > event_setting_of(&settings, log)
-            && let Ok(new) =
-                self.checked(&settings, &[("notify-keyspace-events".into(), other.letters)])
-        {
-            log.events_version.store(other.version, Ordering::SeqCst);
-            self.publish(settings, new, "another node");
-        }
     }
 
     /// Copies the quorums of a new roster into the settings, for display. The coordinators take
@@ -163,13 +135,4 @@ pub(super) fn without_users(config: &Config) -> Config {
     let mut config = config.clone();
     config.auth_file.iter_mut().for_each(|file| file.users = Users::default());
     config
-}
-
-/// The lock keeps the version and the letters together.
-fn event_setting_of(
-    settings: &MutexGuard<'_, Arc<Config>>,
-    log: &SharedReplication,
-) -> EventSetting {
-    let letters = settings.notifications.keyspace_events.to_string();
-    EventSetting { version: log.events_version.load(Ordering::SeqCst), letters }
 }

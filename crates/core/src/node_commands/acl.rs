@@ -14,6 +14,7 @@ use crate::connection::{Connection, Life, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
 use crate::node::audit::AuditEvent;
+use crate::node::live_changes::ChangeTicket;
 use ringlane_engine::Denied;
 use ringlane_protocol::resp::{AclQuery, RespCommand};
 use ringlane_protocol::{Decoder, is_command};
@@ -29,24 +30,27 @@ const LIST_BYTES_MAX: usize = 64 << 10;
 /// Plans a subcommand of ACL.
 pub(super) fn plan_acl(cx: &mut CoreContext<'_>, query: AclQuery<'_>, index: u32) -> CommandPlan {
     let mut reply = Vec::new();
-    if let Err(error) = reply_to_acl(cx, query, index, &mut DataWriter(&mut reply)) {
-        reply.clear();
-        DataWriter(&mut reply).error(&error);
-    }
+    let ticket =
+        reply_to_acl(cx, query, index, &mut DataWriter(&mut reply)).unwrap_or_else(|error| {
+            reply.clear();
+            DataWriter(&mut reply).error(&error);
+            None
+        });
     // The other connections get their changes in the next turn.
     let connection = cx.clients.at(index);
     if !update_user(connection, cx.node.logins().users()) {
         connection.life.advance(Life::Draining);
     }
-    CommandPlan::Data(reply)
+    CommandPlan::after_change(ticket, reply)
 }
 
+/// Returns the ticket of a change that concerns other nodes.
 fn reply_to_acl(
     cx: &mut CoreContext<'_>,
     query: AclQuery<'_>,
     index: u32,
     reply: &mut DataWriter<'_>,
-) -> Result<(), String> {
+) -> Result<Option<ChangeTicket>, String> {
     audit_denials(cx);
     match query {
         AclQuery::WhoAmI => {
@@ -56,8 +60,8 @@ fn reply_to_acl(
         AclQuery::Names => list(cx.node.logins().users().names(), reply)?,
         AclQuery::Rules => list(cx.node.logins().users().descriptions(), reply)?,
         AclQuery::Set(name, rules) => {
-            set_user(cx.node, name, rules)?;
             reply.word("OK");
+            return set_user(cx.node, name, rules);
         }
         AclQuery::Delete(names)
             if cx.node.config.auth_file.is_none() && { names }.any(|it| it == DEFAULT_USER) =>
@@ -80,18 +84,17 @@ fn reply_to_acl(
             reply.bytes(&digits.as_bytes()[..bits.div_ceil(4)]);
         }
         AclQuery::Delete(names) => {
-            let removed: Vec<&[u8]> =
-                cx.node.logins().change(|users| names.filter(|name| users.remove(name)).collect());
-            removed.iter().for_each(|name| record_user_changed(cx.node, name));
-            reply.integer(removed.len() as i64);
+            let (count, ticket) = cx.node.delete_users(names);
+            reply.integer(count as i64);
+            return Ok(ticket);
         }
-        AclQuery::Log(entries) => cx.node.audit().write(entries, cx.now, reply),
+        AclQuery::Log(entries) => cx.node.whole_acl_log().write(entries, cx.now, reply),
         AclQuery::ResetLog => {
-            cx.node.audit().reset();
             reply.word("OK");
+            return Ok(cx.node.reset_acl_log());
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 fn write_user(users: &Users, name: &[u8], reply: &mut DataWriter<'_>) {
@@ -118,7 +121,7 @@ fn set_user<'r>(
     node: &SharedNode,
     name: &[u8],
     rules: impl Iterator<Item = &'r [u8]> + Clone,
-) -> Result<(), String> {
+) -> Result<Option<ChangeTicket>, String> {
     if name == DEFAULT_USER && node.config.auth_file.is_none() {
         // Clients that have not logged in have no permissions to restrict.
         let mut trial = node.logins().users().clone();
@@ -130,13 +133,14 @@ fn set_user<'r>(
             return Err("ERR other nodes would stay open: start all with --requirepass".into());
         }
     }
-    node.logins().change(|users| users.set(name, rules, is_command))?;
-    record_user_changed(node, name);
-    Ok(())
+    node.set_user(name, rules)
 }
 
 /// `CONFIG SET requirepass`. The error is a reason without a code.
-pub(super) fn set_default_password(node: &SharedNode, password: &[u8]) -> Result<(), String> {
+pub(super) fn set_default_password(
+    node: &SharedNode,
+    password: &[u8],
+) -> Result<Option<ChangeTicket>, String> {
     let new = [b">", password].concat();
     let rules: [&[u8]; 2] = match password {
         b"" if node.config.auth_file.is_some() => {
@@ -146,16 +150,6 @@ pub(super) fn set_default_password(node: &SharedNode, password: &[u8]) -> Result
         _ => [b"resetpass", &new],
     };
     set_user(node, DEFAULT_USER, rules.into_iter()).map_err(|why| why.replacen("ERR ", "", 1))
-}
-
-fn record_user_changed(node: &SharedNode, name: &[u8]) {
-    let shown = name.escape_ascii();
-    let line = format_args!(
-        "a client changed user {shown}; the change lasts until a restart or a reload of --auth-file"
-    );
-    node.log_fields(Level::Warn, LogKind::Users, name, &[("user", &shown)], line);
-    let is_default_open = node.logins().users().open_default().is_some();
-    node.record_users_changed(is_default_open);
 }
 
 fn list(
@@ -184,8 +178,13 @@ pub(crate) fn audit_denials(cx: &mut CoreContext<'_>) {
         cx.node.log_fields(Level::Warn, LogKind::Denial, &user.name, &fields, line);
         let object =
             if refused.is_empty() { command.to_lowercase().as_bytes().into() } else { refused };
-        let event = AuditEvent { reason, context, object, user: user.name.clone() };
-        cx.node.audit().record(event, count, cx.now);
+        let event = AuditEvent {
+            reason: reason.into(),
+            context: context.into(),
+            object,
+            user: user.name.clone(),
+        };
+        cx.node.record_denial(event, count);
     }
 }
 
@@ -225,5 +224,6 @@ pub(crate) fn update_user(connection: &mut Connection, users: &Users) -> bool {
             && (!is_listening || current.rights().keep_names_of(former.rights()))
             && (!is_blocked || may_complete())
             && !connection.lists.contains(List::Watching)
+            && !connection.session.decoder.is_monitor()
             && connection.session.update_user(current)
 }

@@ -11,6 +11,7 @@ use crate::blocking::WaitQuery;
 use crate::blocking::replica_waits::ReplicaQuery;
 use crate::context::encoded;
 use crate::core_message::{CoreQuery, ItemsQuery};
+use crate::node::live_changes::ChangeTicket;
 use crate::node::shared_snapshots::SaveTicket;
 use crate::node::shared_users_file::UsersFileJob;
 use ringlane_io::layer::Reload;
@@ -74,6 +75,8 @@ pub(crate) enum Job {
     Page(Box<[u8]>, Option<Arc<[u8]>>),
     /// The outcome of this snapshot.
     Save(SaveTicket),
+    /// The other nodes' confirmation of a change.
+    Change(AwaitedChange),
     /// The backup that the client has been granted.
     Backup,
     /// The outcome of loading or saving the users file.
@@ -91,7 +94,26 @@ pub(crate) struct AwaitedSync {
     pub(super) position: Option<u64>,
 }
 
+/// A change, and the reply if it succeeds on all nodes.
+pub(crate) struct AwaitedChange {
+    pub(super) ticket: ChangeTicket,
+    pub(super) reply: Vec<u8>,
+}
+
 impl CommandPlan {
+    /// Plans to send `reply` once the other nodes have the change, or at once without a `ticket`.
+    pub(super) fn after_change(ticket: Option<ChangeTicket>, reply: Vec<u8>) -> Self {
+        match ticket {
+            Some(ticket) => Self::Job(Job::Change(AwaitedChange { ticket, reply })),
+            None => Self::Data(reply),
+        }
+    }
+
+    /// The same, with the reply `OK`.
+    pub(super) fn ok_after_change(ticket: Option<ChangeTicket>) -> Self {
+        Self::after_change(ticket, encoded(|data| data.word("OK")))
+    }
+
     pub(super) fn walk(walk: impl Walk + 'static, scope: Scope) -> Self {
         Self::Job(Job::Walk(Box::new(walk), scope))
     }

@@ -32,10 +32,10 @@ use crate::connection::Connection;
 use crate::context::CoreContext;
 use crate::core_message::{CoreQuery, ItemsQuery};
 use crate::node::SharedNode;
+use crate::node::live_changes::Pauses;
 use crate::tracking::redirects::Redirect;
 use ringlane_config::live::redis;
 use ringlane_engine::Engine;
-use ringlane_engine::tunnel::is_event_setting;
 use ringlane_metrics::stats::keyspace::KeysTopic;
 use ringlane_metrics::stats::{Snapshot, Topic, memory, stalls};
 use ringlane_protocol::ReplyForm;
@@ -188,8 +188,15 @@ fn plan_clients(
     }
 }
 
-fn plan_pause(now: Instant, millis: u32, is_for_writes: bool) -> CommandPlan {
+fn plan_pause(node: &SharedNode, now: Instant, millis: u32, is_for_writes: bool) -> CommandPlan {
     let until = now.after(Duration::from_millis(millis.into()));
+    if node.mode().leads_all_keys() {
+        return CommandPlan::ok_after_change(node.pause_store(|pauses| match is_for_writes {
+            true => Pauses { writes: pauses.writes.max(until), ..pauses },
+            false if millis == 0 => Pauses { all: now, writes: now },
+            false => Pauses { all: until, ..pauses },
+        }));
+    }
     let query = if is_for_writes { CoreQuery::PauseWrites(until) } else { CoreQuery::Pause(until) };
     CommandPlan::ask(Gather::Acknowledge(AdminReply::Done), query)
 }
@@ -234,8 +241,10 @@ fn plan_query(
         RespQuery::Config(patterns) => {
             CommandPlan::Data(resp_queries::reply_to_config(cx.node, patterns, redis_cluster))
         }
-        RespQuery::Pause { millis, is_for_writes } => plan_pause(cx.now, millis, is_for_writes),
-        RespQuery::SetConfig(arguments) => plan_change(cx.node, cx.engine, arguments),
+        RespQuery::Pause { millis, is_for_writes } => {
+            plan_pause(cx.node, cx.now, millis, is_for_writes)
+        }
+        RespQuery::SetConfig(arguments) => plan_change(cx.node, arguments),
         RespQuery::Pop(query) => CommandPlan::Wait(query.into()),
         RespQuery::Await(query) => CommandPlan::Wait(query.into()),
         RespQuery::SwapDatabases(databases) => plan_swap(cx.engine, databases),
@@ -304,47 +313,45 @@ fn plan_key_walk(
 
 fn plan_memory_limit(node: &SharedNode, mebibytes: u64) -> CommandPlan {
     let wanted = [("memory".into(), mebibytes.to_string())];
-    match node.change_settings(&wanted, "cache_memlimit") {
+    match node.change_own_settings(&wanted, "cache_memlimit") {
         Ok(_) => done_everywhere(),
         Err(_) => CommandPlan::Reply(AdminReply::MemoryLimitUnreachable),
     }
 }
 
 /// CONFIG SET.
-fn plan_change(node: &SharedNode, engine: &Engine, arguments: Arguments<'_>) -> CommandPlan {
-    let events = arguments.step_by(2).find(|name| is_event_setting(name));
-    if let Some(name) = events.filter(|_| engine.is_follower()) {
-        let why = "events need this setting on the leader: change it in a command of its own";
-        return CommandPlan::data(|data| data.error(&redis::refusal(name, why)));
-    }
+fn plan_change(node: &SharedNode, arguments: Arguments<'_>) -> CommandPlan {
     if let [name, password] = arguments.take(3).collect::<Vec<_>>()[..]
         && name.eq_ignore_ascii_case(b"requirepass")
     {
         return match set_default_password(node, password) {
-            Ok(()) => CommandPlan::Reply(AdminReply::Done),
+            Ok(ticket) => CommandPlan::ok_after_change(ticket),
             Err(why) => CommandPlan::data(|data| data.error(&redis::refusal(name, &why))),
         };
     }
     let outcome = redis::read(arguments).and_then(|wanted| {
-        node.change_settings(&wanted, "CONFIG SET").map_err(|why| {
-            // The error names the first setting that fails alone, or else the first setting.
-            let fails = |at: &usize| node.check_settings(&wanted[*at..=*at]).is_err();
-            let at = (0..wanted.len()).find(fails).unwrap_or(0);
-            redis::refusal({ arguments }.nth(2 * at).unwrap_or_default(), &why)
-        })
+        node.change_with_soft_limit(&wanted, redis::soft_limit(arguments), "CONFIG SET").map_err(
+            |why| {
+                // The error names the first setting that fails alone, or else the first setting.
+                let fails = |at: &usize| node.check_settings(&wanted[*at..=*at]).is_err();
+                let at = (0..wanted.len()).find(fails).unwrap_or(0);
+                redis::refusal({ arguments }.nth(2 * at).unwrap_or_default(), &why)
+            },
+        )
     });
-    if let Err(refusal) = outcome {
-        return CommandPlan::data(|data| data.error(&refusal));
+    match outcome {
+        Err(refusal) => CommandPlan::data(|data| data.error(&refusal)),
+        Ok(changed) if changed.ticket.is_some() => CommandPlan::ok_after_change(changed.ticket),
+        Ok(_) => done_everywhere(),
     }
-    if let Some(limit) = redis::soft_limit(arguments) {
-        *node.soft_limit() = limit;
-    }
-    done_everywhere()
 }
 
 fn plan_stats(node: &SharedNode, now: Instant, topic: Topic, form: ReplyForm) -> CommandPlan {
     let dump_allowed = node.config.permissions.dump;
     match topic {
+        Topic::Reset if node.mode().leads_all_keys() && matches!(form, ReplyForm::Resp(_)) => {
+            CommandPlan::ok_after_change(node.reset_store_statistics())
+        }
         Topic::Reset => {
             CommandPlan::ask(Gather::Acknowledge(AdminReply::StatsReset), CoreQuery::ResetCounters)
         }

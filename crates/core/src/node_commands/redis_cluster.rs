@@ -102,7 +102,8 @@ fn is_one_of_many(node: &SharedNode) -> bool {
 pub(super) fn slot_map(node: &SharedNode, connection: &Connection) -> Arc<SlotMap> {
     if node.config.cluster.is_none() {
         let address = address_for(node, connection);
-        return Arc::new(SlotMap::alone(&node_id(node), address));
+        let host = node.config.later.announce_host.as_deref().map(Arc::from);
+        return Arc::new(SlotMap::alone_as(&node_id(node), address, host));
     }
     node.slot_map().unwrap_or_else(|| Arc::new(SlotMap::unformed()))
 }

@@ -11,11 +11,12 @@
 //! that notice a failure at different times would contradict each other.
 
 use ringlane_metrics::stats::RingNodeView;
-use std::net::SocketAddr;
 
 use super::command_plan::CommandPlan;
 use super::redis_cluster::address_for;
+use crate::connection::Connection;
 use crate::context::CoreContext;
+use crate::node::SharedNode;
 use crate::node::members::role_ports;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::status::Health;
@@ -28,12 +29,38 @@ mod events;
 
 pub(crate) use events::SentinelEvents;
 
+/// Where clients reach a port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Endpoint {
+    /// The name that the node announces, or else its IP address.
+    pub(super) host: String,
+    pub(super) port: u16,
+}
+
+impl Endpoint {
+    /// This node's `port`, as the client of `connection` reaches it.
+    pub(super) fn own(node: &SharedNode, connection: &Connection, port: u16) -> Self {
+        let announced = node.config.later.announce_host.clone();
+        Self {
+            host: announced.unwrap_or_else(|| address_for(node, connection).ip().to_string()),
+            port,
+        }
+    }
+}
+
+impl std::fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
 /// A member that can serve clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Member {
     id: String,
     is_this: bool,
-    main: SocketAddr,
+    main: Endpoint,
     replica_port: Option<u16>,
     sentinel_port: Option<u16>,
 }
@@ -42,7 +69,7 @@ struct Member {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Instance {
     id: String,
-    address: SocketAddr,
+    address: Endpoint,
 }
 
 /// What a sentinel knows of a service.
@@ -56,7 +83,7 @@ pub(super) struct Service {
 
 impl Member {
     fn at(&self, port: u16) -> Instance {
-        Instance { id: self.id.clone(), address: SocketAddr::new(self.main.ip(), port) }
+        Instance { id: self.id.clone(), address: Endpoint { port, ..self.main.clone() } }
     }
 }
 
@@ -66,7 +93,7 @@ impl Service {
         let (config, connection) = (&cx.node.config, cx.clients.at(index));
         let role = connection.session.port_role();
         let port = connection.local_tcp_address().map_or(config.port, |it| it.port());
-        let main = SocketAddr::new(address_for(cx.node, connection).ip(), config.port);
+        let main = Endpoint::own(cx.node, connection, config.port);
         let members = match config.cluster {
             Some(_) => healthy_members(cx),
             None => {
@@ -85,7 +112,7 @@ impl Service {
         let (master, others) = members.split_first()?;
         let peers = members.iter().filter(|it| !it.is_this);
         Some(Self {
-            master: master.at(master.main.port()),
+            master: master.at(master.main.port),
             replicas: others.iter().filter_map(|it| Some(it.at(it.replica_port?))).collect(),
             sentinels: peers.filter_map(|it| Some(it.at(it.sentinel_port?))).collect(),
         })
@@ -94,7 +121,7 @@ impl Service {
     /// The service for a client that uses one `port`, or else the main ports, in all roles.
     fn on_one_port(members: &[Member], port: Option<u16>) -> Option<Self> {
         let (master, others) = members.split_first()?;
-        let instance = |member: &Member| member.at(port.unwrap_or(member.main.port()));
+        let instance = |member: &Member| member.at(port.unwrap_or(member.main.port));
         Some(Self {
             master: instance(master),
             replicas: others.iter().map(instance).collect(),
@@ -102,13 +129,13 @@ impl Service {
         })
     }
 
-    pub(super) fn master_address(&self) -> SocketAddr {
-        self.master.address
+    pub(super) fn master_address(&self) -> Endpoint {
+        self.master.address.clone()
     }
 
     /// The line of INFO about the service, without its number.
     pub(super) fn summary(&self, name: &str) -> String {
-        let (address, replicas) = (self.master.address, self.replicas.len());
+        let (address, replicas) = (&self.master.address, self.replicas.len());
         let sentinels = self.sentinels.len() + 1;
         format!("name={name},status=ok,address={address},slaves={replicas},sentinels={sentinels}")
     }
@@ -152,13 +179,16 @@ fn healthy_members(cx: &CoreContext<'_>) -> Vec<Member> {
         nodes.swap(0, place);
     }
     let has_replicas = !cx.node.config.has_cluster_replicas();
+    let hosts = cx.node.announced_hosts();
     let members = nodes.into_iter().filter_map(|node| {
         let clients = view.clients_of(node).filter(|it| it.port > 0)?;
         let ports = role_ports(&view, node);
+        let announced = hosts.get(&NodeKey::of(&node.id)).map(ToString::to_string);
+        let host = announced.or_else(|| Some(clients.ip?.to_string()))?;
         Some(Member {
             id: redis_id(&node.id),
             is_this: is_this(node),
-            main: SocketAddr::new(clients.ip?, clients.port),
+            main: Endpoint { host, port: clients.port },
             replica_port: ports.replica.filter(|_| has_replicas),
             sentinel_port: ports.sentinel,
         })
@@ -193,12 +223,12 @@ pub(super) fn plan_sentinel(
         (_, None) => reply.error("ERR this node reaches too few members: ask another node"),
         (Address(_), Some(Service { master, .. })) => {
             reply.list(2);
-            reply.bytes(master.address.ip().to_string().as_bytes());
-            reply.bytes(master.address.port().to_string().as_bytes());
+            reply.bytes(master.address.host.as_bytes());
+            reply.bytes(master.address.port.to_string().as_bytes());
         }
         (Master(name), Some(it)) => write_master(&String::from_utf8_lossy(name), it, reply),
         (Replicas(_), Some(Service { master, replicas, .. })) => {
-            let (ip, port) = (master.address.ip().to_string(), master.address.port().to_string());
+            let (ip, port) = (master.address.host.clone(), master.address.port.to_string());
             let link = [("master-link-status", "ok"), ("master-host", &ip), ("master-port", &port)];
             reply.list(replicas.len());
             for replica in replicas {
@@ -226,7 +256,7 @@ fn describe(
     more: &[(&str, &str)],
     reply: &mut DataWriter<'_>,
 ) {
-    let (ip, port) = (node.address.ip().to_string(), node.address.port().to_string());
+    let (ip, port) = (node.address.host.clone(), node.address.port.to_string());
     let fields =
         [("name", name), ("ip", &ip), ("port", &port), ("runid", &node.id), ("flags", flags)];
     reply.map(fields.len() + more.len());

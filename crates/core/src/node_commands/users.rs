@@ -14,7 +14,7 @@ use super::acl::update_user;
 use super::command_plan::CommandPlan;
 use super::plan::plan_welcome;
 use crate::clients::Clients;
-use crate::connection::{Life, List};
+use crate::connection::{Input, Life, List};
 use crate::context::CoreContext;
 use crate::limits::rate_limiting::RateLimiters;
 use crate::node::SharedNode;
@@ -108,6 +108,10 @@ impl CoreLogins {
             return;
         }
         clients.abort_where(|connection| {
+            // A client that has revoked its own user is closed after the reply.
+            if connection.life == Life::Draining && connection.input == Input::AwaitingNode {
+                return false;
+            }
             let is_revoked = !update_user(connection, logins.users());
             if !is_revoked && let Decoder::Http(decoder) = &mut connection.session.decoder {
                 decoder.forget_password();

@@ -1,4 +1,4 @@
-//! Gives the replicator its node, its mesh, its links and its journal.
+//! Gives the replicator its node, its mesh and its links.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,7 +17,6 @@ use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_config::Config;
 use ringlane_metrics::faults::Fault;
 use ringlane_replication::host::{self, EventSetting, Host, Journal, Links};
-use ringlane_replication::shared::SharedReplication;
 use ringlane_scripts::Scripts;
 
 impl Host for SharedNode {
@@ -84,12 +83,16 @@ impl Host for SharedNode {
         }
     }
 
-    fn event_setting(&self, log: &SharedReplication) -> EventSetting {
-        Self::event_setting(self, log)
+    fn copy_rate_of(&self, node: NodeKey) -> Option<u64> {
+        Self::copy_rate_of(self, node)
     }
 
-    fn adopt_event_setting(&self, other: EventSetting, log: &SharedReplication) {
-        Self::adopt_event_setting(self, other, log);
+    fn event_setting(&self) -> EventSetting {
+        Self::event_setting(self)
+    }
+
+    fn adopt_event_setting(&self, other: EventSetting) {
+        Self::adopt_event_setting(self, other);
     }
 }
 

@@ -21,11 +21,17 @@ const SENTINEL_CHANNELS: [&[u8]; 8] = [
     b"+replica-reconf-done",
 ];
 
+/// The sections of INFO that the leader writes, if the client asks for no other. Exporters ask each node
+/// for all sections, and so count each command once.
+const COMMAND_SECTIONS: [&str; 3] = ["commandstats", "errorstats", "latencystats"];
+
 /// Where a command executes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
     /// It uses keys or channels.
     Leader,
+    /// The leader knows more, but this node replies while there is none.
+    LeaderIfAny,
     /// It is about this node.
     Here,
     /// Decoding has executed it, and has the same result on both nodes.
@@ -44,8 +50,11 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
             command: AdminCommand::TakeWork(_) | AdminCommand::Follow(_) | AdminCommand::Audit(_),
             ..
         } => false,
-        // Only the leader has events, and it passes the setting on.
-        Step::Admin { command: AdminCommand::Resp(query), .. } if names_only_events(query) => true,
+        Step::Admin { command: AdminCommand::Resp(query), .. }
+            if reports_commands(query) && session.port_role() != PortRole::Sentinel =>
+        {
+            return Place::LeaderIfAny;
+        }
         Step::Admin { command, .. } => uses_leader(command),
         Step::Channel { .. } if session.port_role() == PortRole::Sentinel => false,
         Step::Channel { command, .. } => match command {
@@ -72,7 +81,13 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
 /// Whether the step changes the messages or invalidations that the client gets.
 pub(crate) fn changes_listening(step: &Step<'_>) -> bool {
     matches!(step, Step::Channel { command, .. } if !matches!(command, ChannelCommand::Publish { .. }))
-        || matches!(step, Step::Admin { command: AdminCommand::Resp(RespQuery::Redirect(_)), .. })
+        || matches!(
+            step,
+            Step::Admin {
+                command: AdminCommand::Resp(RespQuery::Redirect(_) | RespQuery::Monitor(_)),
+                ..
+            }
+        )
 }
 
 /// Whether the command may wait for other clients or for replicas, without any effect so far.
@@ -86,7 +101,7 @@ pub(crate) fn may_block(step: &Step<'_>) -> bool {
 
 /// Whether the step changes neither data nor the session, so that it can be taken again.
 pub(crate) fn is_repeatable(step: &Step<'_>, session: &Session) -> bool {
-    use RespQuery::{ItemCount, Keys, RandomKey, Scan};
+    use RespQuery::{Histograms, Info, ItemCount, Keys, RandomKey, Scan, SlowLog};
     use TransactionCommand::{MultiKey, Program};
     match step {
         Step::Request { request, reply_context, .. } => {
@@ -96,7 +111,11 @@ pub(crate) fn is_repeatable(step: &Step<'_>, session: &Session) -> bool {
             !reply_context.form.may_write() && reply_context.form.has_reply()
         }
         Step::Admin {
-            command: AdminCommand::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..)),
+            command:
+                AdminCommand::Resp(
+                    ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..) | Info(_) | Histograms(_)
+                    | SlowLog(_),
+                ),
             reply_context,
             ..
         } => reply_context.form.has_reply(),
@@ -124,26 +143,23 @@ pub(crate) fn ends_tunnel(step: &Step<'_>) -> bool {
     matches!(step, Step::Channel { command: ChannelCommand::Forget, .. })
 }
 
-/// Whether the query reads or sets `notify-keyspace-events`, and nothing else.
+/// Whether the query is about the commands that clients have sent, which only the leader executes.
 #[cold]
 #[inline(never)]
-fn names_only_events(query: &RespQuery<'_>) -> bool {
-    let (words, step) = match *query {
-        RespQuery::Config(names) => (names, 1),
-        RespQuery::SetConfig(pairs) => (pairs, 2),
-        _ => return false,
+fn reports_commands(query: &RespQuery<'_>) -> bool {
+    let is_about_commands = |name: &[u8]| {
+        COMMAND_SECTIONS.iter().any(|section| name.eq_ignore_ascii_case(section.as_bytes()))
     };
-    words.step_by(step).all(is_event_setting)
-}
-
-/// Whether this is the one parameter of `CONFIG` that the leader keeps for all nodes.
-pub fn is_event_setting(name: &[u8]) -> bool {
-    name.eq_ignore_ascii_case(b"notify-keyspace-events")
+    match *query {
+        RespQuery::SlowLog(_) | RespQuery::Histograms(_) => true,
+        RespQuery::Info(mut sections) => !sections.0.is_empty() && sections.all(is_about_commands),
+        _ => false,
+    }
 }
 
 fn uses_leader(command: &AdminCommand<'_>) -> bool {
     use ClusterQuery::{KeyCount, Keys, Scan};
-    use RespQuery::{AwaitLog, AwaitReplicas, Channels, Cluster, Redirect, Unblock};
+    use RespQuery::{AwaitLog, AwaitReplicas, Channels, Cluster, Monitor, Redirect, Unblock};
     command.lists_keys()
         || command.changes_items()
         || matches!(
@@ -154,6 +170,7 @@ fn uses_leader(command: &AdminCommand<'_>) -> bool {
                         | AwaitReplicas { .. }
                         | Channels(_)
                         | Cluster(KeyCount(..) | Keys(..) | Scan(..))
+                        | Monitor(_)
                         | Redirect(_)
                         | Unblock { .. }
                 )
@@ -161,8 +178,10 @@ fn uses_leader(command: &AdminCommand<'_>) -> bool {
 }
 
 impl Session {
-    /// Whether the client's subscriptions or tracked keys are on another node.
+    /// Whether the client's subscriptions, tracked keys or MONITOR are on another node.
     pub(crate) fn listens_at_leader(&self) -> bool {
-        self.has_tunnel() && self.decoder.is_listening() && !self.has_subscribed()
+        self.has_tunnel()
+            && (self.decoder.is_listening() || self.decoder.is_monitor())
+            && !self.has_subscribed()
     }
 }

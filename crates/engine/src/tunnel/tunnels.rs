@@ -274,6 +274,8 @@ impl Tunnels {
         tunnel.advance(session, now, out);
         let is_busy = tunnel.is_busy();
         let is_lost = tunnel.is_lost;
+        // A leader that serves closes a remote client only as one server would.
+        let interrupted = u64::from(is_busy && !tunnel.is_killed);
         let is_returned = tunnel.returned_for().is_some();
         let may_retry = is_returned || is_busy && tunnel.has_only_reads();
         let tunnel = self.clients[connection as usize].tunnel.as_ref().expect("it is open");
@@ -285,16 +287,20 @@ impl Tunnels {
         } else if is_busy && !is_lost && !self.has_waited(connection, now) {
             return Verdict::Keep;
         } else if is_busy && session.pipeline.len() > 1 {
-            self.counters.interrupted += 1;
+            self.counters.interrupted += interrupted;
             return Verdict::Abort;
         } else if may_retry && !session.listens_at_leader() {
             return Verdict::Retry;
         }
-        self.counters.interrupted += u64::from(is_busy);
+        self.counters.interrupted += interrupted;
         let has_lost_output = is_busy || session.listens_at_leader();
         let mut tunnel = self.close(connection, session).expect("it is open");
         tunnel.leave_place(session, now, out);
         if has_lost_output || tunnel.is_killed { Verdict::Close } else { Verdict::Keep }
+    }
+
+    pub(super) fn has_route(&self) -> bool {
+        self.route.is_some()
     }
 
     pub(super) fn leads_to_leader(&self, connection: u32) -> bool {

@@ -136,10 +136,11 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
         emit(format_args!("awaits"), format_args!("{}", printable(awaits)));
     }
     render_status(snapshot, emit);
-    if let Some(leader) =
-        view.ring_nodes.iter().find(|it| it.rank > 0 && config.mode().leads_all_keys())
-    {
+    if let Some(leader) = leader(snapshot, view) {
         emit(format_args!("leader"), format_args!("{}", leader.id));
+        if let Some(usage) = view.usage.get(&NodeKey::of(&leader.id)) {
+            emit(format_args!("keys"), format_args!("{}", usage.items));
+        }
     }
     if let Some(version) = view.link_version {
         let own =
@@ -169,9 +170,33 @@ pub(super) fn render(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     sums(snapshot, emit);
 }
 
-/// Renders the status and the weak settings, which a standalone node has too.
+/// The leader of a store.
+fn leader<'v>(snapshot: &Snapshot<'_>, view: &'v ClusterView) -> Option<&'v RingNodeView> {
+    view.ring_nodes.iter().find(|it| it.rank > 0 && snapshot.config.mode().leads_all_keys())
+}
+
+/// Renders what a `member` of a store does, given its `share` of the copies.
+fn duty(member: &MemberStatus, leader: &RingNodeView, share: f64, emit: Emit<'_>) {
+    let id = &member.id;
+    let duty = match () {
+        () if *id == leader.id => "leader",
+        () if share > 0.0 => "follower",
+        () if member.weight.is_some_and(|weight| weight > 0) => "spare",
+        () => return,
+    };
+    emit(format_args!("member:{id}:duty"), format_args!("{duty}"));
+    let is_following =
+        member.health != Health::Dead && member.settled > 0 && member.condition.copy.is_none();
+    if duty == "follower" && is_following {
+        let entries = member.condition.entries_behind();
+        emit(format_args!("member:{id}:entries_behind"), format_args!("{entries}"));
+    }
+}
+
+/// Renders the set-up, the status and the weak settings, which a standalone node has too.
 fn render_status(snapshot: &Snapshot<'_>, emit: Emit<'_>) {
     let status = Status::of(snapshot);
+    emit(format_args!("set_up"), format_args!("{}", snapshot.config.mode().set_up()));
     emit(format_args!("state"), format_args!("{}", status.state.name()));
     emit(format_args!("summary"), format_args!("{status}"));
     for WeakSetting { id, text } in weak_settings::find(snapshot.config) {
@@ -196,6 +221,9 @@ fn members(snapshot: &Snapshot<'_>, view: &ClusterView, emit: Emit<'_>) {
         emit(format_args!("member:{id}:roster"), format_args!("{place}"));
         if member.role == Role::Router {
             emit(format_args!("member:{id}:role"), format_args!("{}", member.role.name()));
+        }
+        if let Some(leader) = leader(snapshot, view) {
+            duty(member, leader, share, emit);
         }
         if member.is_excluded {
             emit(format_args!("member:{id}:excluded"), format_args!("1"));

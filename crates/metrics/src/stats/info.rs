@@ -8,7 +8,6 @@ use ringlane_cluster_types::status::Health;
 use ringlane_config::IoBackEnd;
 use ringlane_types::channel::ChannelKind;
 use std::fmt::Write;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 #[doc(inline)]
@@ -48,8 +47,10 @@ pub enum Appearance {
     Master,
     /// A replica.
     Replica {
-        /// The address of its master.
-        master: SocketAddr,
+        /// The host of its master.
+        host: String,
+        /// The port of its master.
+        port: u16,
         /// Whether that master is available.
         is_linked: bool,
     },
@@ -104,9 +105,9 @@ pub fn render_as<'n>(
         return text;
     }
     for &(name, section) in SECTIONS {
-        match *appearance {
-            Appearance::Replica { master, is_linked } if name == "Replication" => {
-                write(name, &|text| replica(master, is_linked, text));
+        match appearance {
+            Appearance::Replica { host, port, is_linked } if name == "Replication" => {
+                write(name, &|text| replica(host, *port, *is_linked, text));
             }
             _ if name == "Cluster" => write(name, &|text| {
                 section(snapshot, text);
@@ -339,11 +340,11 @@ fn replication(snapshot: &Snapshot<'_>, text: &mut String) {
 }
 
 /// The section `Replication` on the replica port, which also accepts writes.
-fn replica(master: SocketAddr, is_linked: bool, text: &mut String) {
+fn replica(host: &str, port: u16, is_linked: bool, text: &mut String) {
     lines! { text:
         role = "slave",
-        master_host = master.ip(),
-        master_port = master.port(),
+        master_host = host,
+        master_port = port,
         master_link_status = if is_linked { "up" } else { "down" },
         master_sync_in_progress = 0,
         slave_repl_offset = 0,

@@ -14,6 +14,7 @@
 //! The replies are long and thousands of clients request them repeatedly, so they are rendered once
 //! per change and shared.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,12 +26,30 @@ use ringlane_protocol::resp::{RespCommand, RespForm, encode_data};
 use ringlane_ring::{Arcs, Ring, SLOTS, slot_point};
 use ringlane_types::data::{DataWriter, EncodedResp};
 
+/// The host names by which clients are to reach the nodes that have one.
+#[doc(hidden)]
+pub type AnnouncedHosts = BTreeMap<NodeKey, Arc<str>>;
+
+/// The node that makes a map.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct SlotMapNode<'n> {
+    /// Its id.
+    pub id: &'n str,
+    /// Whether it reaches enough members for the quorums.
+    pub has_quorum: bool,
+    /// The host names that it knows.
+    pub hosts: &'n AnnouncedHosts,
+}
+
 /// A node as Redis' clients see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotNode {
     id: String,
     /// The address for Redis Cluster clients; `None` if there is none, or it is not announced yet.
     address: Option<SocketAddr>,
+    /// The name that clients are given instead of its IP address.
+    host: Option<Arc<str>>,
     /// The port for other nodes.
     link_port: u16,
     health: Health,
@@ -136,8 +155,15 @@ pub fn redis_shard_id(node_id: &str) -> String {
 impl SlotMap {
     /// The map of a standalone node that accepts clients at `address`.
     pub fn alone(node_id: &str, address: SocketAddr) -> Self {
+        Self::alone_as(node_id, address, None)
+    }
+
+    /// Like [`SlotMap::alone`], for a node that may announce a `host` name.
+    #[doc(hidden)]
+    pub fn alone_as(node_id: &str, address: SocketAddr, host: Option<Arc<str>>) -> Self {
         let node = SlotNode {
             id: redis_id(node_id),
+            host,
             address: Some(address),
             link_port: 0,
             health: Health::Alive,
@@ -175,6 +201,19 @@ impl SlotMap {
         former: Option<Arc<Self>>,
         replica_port: impl Fn(&RingNodeView) -> Option<u16>,
     ) -> Arc<Self> {
+        let me = SlotMapNode { id: me, has_quorum, hosts: &AnnouncedHosts::new() };
+        Self::of_ring_at(view, ring, &me, former, replica_port)
+    }
+
+    /// Like [`SlotMap::with_replicas`], where nodes may have host names.
+    #[doc(hidden)]
+    pub fn of_ring_at(
+        view: &ClusterView,
+        ring: &Ring,
+        me: &SlotMapNode<'_>,
+        former: Option<Arc<Self>>,
+        replica_port: impl Fn(&RingNodeView) -> Option<u16>,
+    ) -> Arc<Self> {
         let mut nodes =
             Vec::from_iter(view.ring_nodes.iter().map(|node| slot_node(node, view, me)));
         // A router has no weight, and no slots.
@@ -192,7 +231,7 @@ impl SlotMap {
                 ..nodes[host].clone()
             });
         }
-        let facts = Facts { epoch: view.epoch, has_quorum, nodes, leader: None };
+        let facts = Facts { epoch: view.epoch, has_quorum: me.has_quorum, nodes, leader: None };
         Self::updated(facts, former, |facts, slot| {
             let mut nodes = ring.walk(slot_point(slot)).map(|node| usize::from(node.0));
             nodes.find(|&node| facts.nodes[node].replies())
@@ -209,11 +248,27 @@ impl SlotMap {
         has_quorum: bool,
         former: Option<Arc<Self>>,
     ) -> Arc<Self> {
+        let me = SlotMapNode { id: me, has_quorum, hosts: &AnnouncedHosts::new() };
+        Self::of_leader_at(view, leader, &me, former)
+    }
+
+    /// Like [`SlotMap::of_leader`], where nodes may have host names.
+    #[doc(hidden)]
+    pub fn of_leader_at(
+        view: &ClusterView,
+        leader: NodeKey,
+        me: &SlotMapNode<'_>,
+        former: Option<Arc<Self>>,
+    ) -> Arc<Self> {
         let nodes = Vec::from_iter(view.ring_nodes.iter().map(|node| slot_node(node, view, me)));
         let candidates = (0..nodes.len()).filter(|node| nodes[*node].replies());
         let leader =
             candidates.min_by_key(|node| NodeKey::of(&view.ring_nodes[*node].id) != leader);
-        Self::updated(Facts { epoch: view.epoch, has_quorum, nodes, leader }, former, |_, _| leader)
+        Self::updated(
+            Facts { epoch: view.epoch, has_quorum: me.has_quorum, nodes, leader },
+            former,
+            |_, _| leader,
+        )
     }
 
     fn updated(
@@ -238,6 +293,10 @@ impl SlotMap {
 
     /// Only new rosters are announced: the health of a node may change many times a second.
     fn migrated_since(&self, former: &Self) -> Option<(u64, Arc<[u8]>)> {
+        // The push has IP addresses, which a client that has been given names would take for new nodes.
+        if self.facts.nodes.iter().any(|node| node.host.is_some()) {
+            return None;
+        }
         let epoch = self.facts.epoch;
         let nodes = (0..SLOTS).map(|slot| (former.address_of(slot), self.address_of(slot)));
         let push = (epoch != former.facts.epoch).then(|| announcements::migrated(epoch, nodes));
@@ -284,6 +343,13 @@ impl SlotMap {
         self.facts.master_of(self.facts.own_replica()?)?.address
     }
 
+    /// The host and port of the master of this node's replica port, if that is listed.
+    #[doc(hidden)]
+    pub fn master_endpoint(&self) -> Option<(String, u16)> {
+        let master = self.facts.master_of(self.facts.own_replica()?)?;
+        master.address.map(|address| (master.endpoint(address), address.port()))
+    }
+
     /// Whether clients are sent to this node for keys of `slot`.
     pub fn is_own(&self, slot: u16) -> bool {
         range_of(&self.own, slot).is_some()
@@ -322,6 +388,11 @@ impl SlotMap {
 }
 
 impl SlotNode {
+    /// The host to which clients connect, given the node's `address`.
+    fn endpoint(&self, address: SocketAddr) -> String {
+        self.host.as_deref().map_or_else(|| address.ip().to_string(), str::to_owned)
+    }
+
     /// Whether clients can be sent there.
     fn replies(&self) -> bool {
         self.address.is_some() && self.health == Health::Alive
@@ -333,7 +404,7 @@ fn range_of(ranges: &[Range], slot: u16) -> Option<&Range> {
     ranges.get(at).filter(|range| range.first <= slot)
 }
 
-fn slot_node(node: &RingNodeView, view: &ClusterView, me: &str) -> SlotNode {
+fn slot_node(node: &RingNodeView, view: &ClusterView, me: &SlotMapNode<'_>) -> SlotNode {
     let link = view.link_of(node);
     let clients = view.clients_of(node);
     let address = clients.and_then(|it| Some(SocketAddr::new(it.ip?, it.redis_cluster_port?)));
@@ -342,12 +413,13 @@ fn slot_node(node: &RingNodeView, view: &ClusterView, me: &str) -> SlotNode {
         address,
         link_port: link.map_or(0, |link| link.port()),
         health: node.health,
-        is_this: *node.id == *me,
+        host: me.hosts.get(&NodeKey::of(&node.id)).cloned(),
+        is_this: *node.id == *me.id,
         master: None,
     }
 }
 
-/// For each range its first and last slot and its nodes: address, port, id, and nothing else.
+/// For each range its first and last slot and its nodes: host, port, id, and the IP address of a host name.
 fn slots(facts: &Facts, ranges: &[Range]) -> SharedAnswer {
     let mut data = Vec::new();
     let mut reply = DataWriter(&mut data);
@@ -362,10 +434,14 @@ fn slots(facts: &Facts, ranges: &[Range]) -> SharedAnswer {
         for node in nodes {
             let address = node.address.expect("clients are sent there");
             reply.list(4);
-            reply.bytes(address.ip().to_string().as_bytes());
+            reply.bytes(node.endpoint(address).as_bytes());
             reply.integer(address.port().into());
             reply.bytes(node.id.as_bytes());
-            reply.map(0);
+            reply.map(node.host.is_some().into());
+            if node.host.is_some() {
+                reply.bytes(b"ip");
+                reply.bytes(address.ip().to_string().as_bytes());
+            }
         }
     }
     SharedAnswer::new(data)
@@ -388,7 +464,7 @@ fn shards(facts: &Facts, ranges: &[Vec<Range>]) -> SharedAnswer {
         let nodes = facts.shard_of(master).filter_map(|node| Some((node, node.address?)));
         reply.list(nodes.clone().count());
         for (place, (node, address)) in nodes.enumerate() {
-            reply.map(7);
+            reply.map(7 + usize::from(node.host.is_some()));
             let ip = address.ip().to_string();
             let health = if node.health == Health::Dead { "fail" } else { "online" };
             let mut field = |name: &str, write: &dyn Fn(&mut DataWriter<'_>)| {
@@ -398,7 +474,10 @@ fn shards(facts: &Facts, ranges: &[Vec<Range>]) -> SharedAnswer {
             field("id", &|reply| reply.bytes(node.id.as_bytes()));
             field("port", &|reply| reply.integer(address.port().into()));
             field("ip", &|reply| reply.bytes(ip.as_bytes()));
-            field("endpoint", &|reply| reply.bytes(ip.as_bytes()));
+            field("endpoint", &|reply| reply.bytes(node.endpoint(address).as_bytes()));
+            if let Some(host) = &node.host {
+                field("hostname", &|reply| reply.bytes(host.as_bytes()));
+            }
             field("role", &|reply| reply.bytes(if place == 0 { b"master" } else { b"replica" }));
             field("replication-offset", &|reply| reply.integer(0));
             field("health", &|reply| reply.bytes(health.as_bytes()));
@@ -424,9 +503,10 @@ fn nodes(facts: &Facts, ranges: &[Vec<Range>], myself: Option<usize>) -> SharedA
         };
         let SlotNode { id, link_port, .. } = node;
         let epoch = facts.epoch;
+        let host = node.host.as_ref().map(|host| format!(",{host}")).unwrap_or_default();
         let _ = write!(
             text,
-            "{id} {address}@{link_port} {this}{role}{flag} {master} 0 0 {epoch} {link}"
+            "{id} {address}@{link_port}{host} {this}{role}{flag} {master} 0 0 {epoch} {link}"
         );
         for Range { first, last, .. } in own {
             let _ = match first == last {

@@ -381,7 +381,7 @@ fn json_has_every_topic_with_its_names() {
             assert_eq!(page["slabs"]["4:chunk_size"], 96);
             assert_eq!(page["conns"]["7:addr"], "tcp:127.0.0.1:11211");
             assert_eq!(page["cores"]["core:1:forwarded"], 1);
-            let standalone = serde_json::json!({ "cluster_enabled": 0, "state": "healthy", "summary": "healthy" });
+            let standalone = serde_json::json!({ "cluster_enabled": 0, "set_up": "single", "state": "healthy", "summary": "healthy" });
             assert_eq!(page["cluster"], standalone);
         },
     );

@@ -77,6 +77,7 @@ impl Simulation {
     /// Asks for a node to be the first replica of its keys, as `ringlane cluster promote` does.
     pub fn promote(&mut self, at: usize) {
         self.manage(at, ManagerEvent::Promote);
+        self.node(at).state.end_pauses();
     }
 
     /// Has a node finalize the upgrade, as `ringlane cluster finalize` does.
@@ -206,9 +207,11 @@ impl Simulation {
 
     pub(super) fn manage(&mut self, at: usize, event: ManagerEvent<'_>) {
         let (clocks, mut effects) = (self.node(at).state.clock.reading(), Vec::new());
-        let manager = &mut self.node(at).control().manager;
+        let SimNode { state, control, .. } = self.node(at);
+        let manager = &mut control.as_mut().expect("a cluster node").manager;
         manager.set_clocks(clocks);
         manager.handle(event, clocks.time, &mut effects);
+        state.exchange_changes(manager, &mut effects);
         effects.into_iter().for_each(|effect| self.execute(at, effect));
     }
 
@@ -276,7 +279,9 @@ impl Simulation {
             }
             // Its supervisor starts it again.
             ManagerEffect::ClockSetBack => _ = self.inject(Fault::Restart, at, Duration::ZERO),
-            other @ ManagerEffect::Superseded { .. } => panic!("n{at} does not expect {other:?}"),
+            other @ (ManagerEffect::Superseded { .. } | ManagerEffect::LiveChanges { .. }) => {
+                panic!("n{at} does not expect {other:?}")
+            }
         }
     }
 

@@ -4,6 +4,7 @@ import { ask } from "./api.js";
 import { badge, card, el, empty, field, hint, meter, svg, swatch, table, textInput, tiles } from "./dom.js";
 import { bytes, count, exact, keyParameter, percent, span } from "./format.js";
 
+const SET_UPS = { cache: "keys are spread over the ring", store: "one leader executes all commands", "sharded-store": "each group of keys has a leader" };
 const STATES = { alive: "good", suspect: "warn", dead: "bad" };
 
 /** A part of a circle; `from` and `length` are shares of it, clockwise from the top. */
@@ -44,7 +45,22 @@ function dataBadge(member, epoch) {
   return badge("copy_percent" in member ? `copying, ${member.copy_percent} %` : "copying", "warn");
 }
 
-function memberTable() {
+/** The columns that say which keys a member holds: its role in a store, or else its part of the ring. */
+function placeColumns(isStore) {
+  if (isStore) {
+    return [
+      ["Role", (it) => it.duty ?? "–"],
+      ["Entries behind", (it) => ("entries_behind" in it ? exact(it.entries_behind) : "–"), "number"],
+    ];
+  }
+  return [
+    ["Weight", (it) => it.weight, "number"],
+    ["Keys", (it) => percent(it.keys), "number"],
+    ["Copies", (it) => percent(it.copies), "number"],
+  ];
+}
+
+function memberTable(isStore) {
   const name = (it) => [it.series >= 0 && swatch(it.series), it.id, it.isThis && el("span", { class: "hint" }, " (this node)")];
   return table([
     ["Node", name],
@@ -53,9 +69,7 @@ function memberTable() {
     ["Address", (it) => (it.zone ? `${it.address}, zone ${it.zone}` : it.address)],
     ["Items", (it) => count(it.items), "number"],
     ["Memory", (it) => bytes(it.bytes), "number"],
-    ["Weight", (it) => it.weight, "number"],
-    ["Keys", (it) => percent(it.keys), "number"],
-    ["Copies", (it) => percent(it.copies), "number"],
+    ...placeColumns(isStore),
   ], "No member is known yet.");
 }
 
@@ -93,13 +107,15 @@ function keyFinder(found) {
 }
 
 /** The sums over the members that have reported their usage, as tiles. */
-function totals(members) {
+function totals({ members, leader, keys }) {
   const reported = members.filter((member) => "items" in member);
   const sum = (name) => (reported.length ? reported.reduce((all, member) => all + member[name], 0) : NaN);
   const where = reported.length === 1 ? "on 1 node" : `on ${reported.length} nodes`;
   return [
     ["Requests/s", count(sum("requests_per_second")), where],
-    ["Items", count(sum("items")), `${where}, each copy counted`],
+    leader === undefined
+      ? ["Items", count(sum("items")), `${where}, each copy counted`]
+      : ["Keys", count(keys ?? NaN), `on the leader ${leader}`],
     ["Item memory", bytes(sum("bytes")), `of ${bytes(sum("limit_bytes"))}`],
     ["Connections", exact(sum("connections")), where],
   ];
@@ -107,11 +123,12 @@ function totals(members) {
 
 export function cluster(who) {
   if (who.node_id === null) {
-    return { nodes: [card("Cluster", null, empty("This node is standalone. Start it with --cluster-listen to bootstrap or join a cluster."))] };
+    return { nodes: [card("Cluster", null, empty("This node is standalone, which is the set-up single. Start it with --cluster-listen to bootstrap or join a cluster."))] };
   }
   let [status, point] = [null, null];
   let ring = { epoch: 0, nodes: [], owners: [] };
-  const [figures, members, copying] = [tiles(), memberTable(), transfers()];
+  const isStore = who.set_up === "store";
+  const [figures, members, copying] = [tiles(), memberTable(isStore), transfers()];
   const sums = tiles();
   const picture = svg("svg", { class: "ring", viewBox: "-150 -150 300 300", role: "img", "aria-label": "The ring" });
   const draw = () => picture.replaceChildren(...drawRing(ring, status?.members ?? [], point));
@@ -123,9 +140,10 @@ export function cluster(who) {
     status = latest;
     const holders = status.members.filter((member) => member.roster === "member");
     const reachable = Math.max(0, Math.min(status.replicas, holders.length) - holders.filter((it) => it.state === "dead").length);
-    sums.show(totals(status.members));
+    sums.show(totals(status));
     figures.show([
       ["Cluster", status.cluster_name, status.awaits ?? `epoch ${status.epoch}`],
+      ["Set-up", status.set_up, SET_UPS[status.set_up]],
       ["Replicas per key", reachable < status.replicas ? `${reachable} of ${status.replicas}` : status.replicas, `write quorum ${status.write_quorum}, read quorum ${status.read_quorum}`],
       ["Hinted writes", count(status.hints), status.hints ? `the oldest is ${span(status.replication_lag)} old` : "none pending"],
       ["Quorum failures", exact(status.quorum_failures), "requests with too few replicas"],
@@ -142,8 +160,12 @@ export function cluster(who) {
     point = found;
     draw();
   });
-  const left = card("Ring", "The outer ring shows each node's share of the keys, the inner ring its ranges. Pale nodes are not responding.", picture, finder);
-  const about = "Keys: the share for which the node is the first replica. Copies: the node's share of all replicas.";
+  const left = isStore
+    ? card("Leader", "The leader executes the commands for all keys. It is pale while it is not responding.", picture, finder)
+    : card("Ring", "The outer ring shows each node's share of the keys, the inner ring its ranges. Pale nodes are not responding.", picture, finder);
+  const about = isStore
+    ? "Followers store the leader's log. A spare holds no keys until it replaces one of them."
+    : "Keys: the share for which the node is the first replica. Copies: the node's share of all replicas.";
   const right = el("div", { class: "stack" }, card("Members", about, members.node), card("Transfers", null, copying.node));
   return { nodes: [figures.node, sums.node, el("div", { class: "split" }, left, right)], refresh };
 }

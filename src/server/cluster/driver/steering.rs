@@ -160,6 +160,7 @@ impl ClusterDriver {
         self.event(ManagerEvent::Promote);
         let is_promoted = || self.state.borrow().manager.is_promoted();
         or(self.mesh.until(is_promoted), tasks::sleep(DECISION_WAIT)).await;
+        self.node.end_pauses();
         Ok(match is_promoted() {
             true => format!("{node} is the first replica of all its keys"),
             false => format!("{node} will be promoted after the change that is under way"),

@@ -119,9 +119,20 @@ fn memory(stats: &Stats) -> Vec<String> {
     lines
 }
 
+/// Sentences about the set-up, each after a space. Earlier releases do not name it.
+fn set_up(stats: &Stats) -> String {
+    let mut text = String::new();
+    for (name, label) in [("set_up", "Set-up"), ("leader", "Leader"), ("keys", "Keys")] {
+        if !stats.text(name).is_empty() {
+            text += &format!(" {label}: {}.", stats.text(name));
+        }
+    }
+    text
+}
+
 fn cluster(stats: &Stats) -> Vec<String> {
     if stats.text("cluster_enabled") != "1" {
-        return Vec::new();
+        return vec![set_up(stats).trim_start().into()];
     }
     let [name, node, epoch, replicas, write, read, awaits] =
         ["cluster_name", "node_id", "epoch", "replicas", "write_quorum", "read_quorum", "awaits"]
@@ -131,7 +142,7 @@ fn cluster(stats: &Stats) -> Vec<String> {
     let [filled, handed] = ["filled_bytes", "handed_bytes"].map(|name| bytes(stats.number(name)));
     let arriving = percent(stats.number("arriving_share"));
     let mut lines = vec![
-        format!("Cluster {name} at epoch {epoch}, as {node} sees it."),
+        format!("Cluster {name} at epoch {epoch}, as {node} sees it.{}", set_up(stats)),
         format!("{replicas} replicas, write quorum {write}, read quorum {read}."),
         format!("{failures} quorum failures, {hints} hints waiting, {repairs} read repairs."),
         format!(

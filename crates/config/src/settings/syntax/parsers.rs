@@ -119,6 +119,14 @@ pub fn password(text: &str) -> OnlyPassword {
     OnlyPassword(users.filter(|_| !text.contains(['\r', '\n'])))
 }
 
+pub fn host_name(text: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    match (1..=253).contains(&text.len()) && text.bytes().all(is_allowed) {
+        true => Ok(text.into()),
+        false => Err("is not a host name: use one such as db1.example.org, without a port".into()),
+    }
+}
+
 pub fn node_id(text: &str) -> Result<String, String> {
     match is_node_id(text) {
         true => Ok(text.into()),

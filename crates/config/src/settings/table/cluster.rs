@@ -156,6 +156,12 @@ pub(super) static ROWS: &[Setting] = &[
         .help("After this long, re-replicate a dead member's keys until it returns; 0 for never")
         .default("1m")
         .part_of("liveness"),
+    setting("restart-wait", Membership, input!(restart_wait, DURATION))
+        .help(
+            "After a crash of all nodes, a majority goes on without the others this long after its \
+             start. Acknowledged writes may be lost",
+        )
+        .unset_means("no limit"),
     setting("forget-after", Membership, field!(cluster?.forget_after, DURATION))
         .help("Remove a dead member after this long")
         .default("10m")

@@ -49,6 +49,9 @@ pub(super) static ROWS: &[Setting] = &[
     setting("sentinel-names", Network, SENTINEL_NAMES)
         .help("Comma-separated service names for clients that are configured for Redis Sentinel")
         .default("mymaster"),
+    setting("announce-host", Network, input!(announce_host, HOST_NAME))
+        .help("Host name that Sentinel and Redis Cluster clients are given for this node")
+        .unset_means("its IP address"),
     setting("http-port", Network, field!(http_port, PORT))
         .help("Additional port that serves items over HTTP at `/cache/KEY`")
         .line_with("HTTP port", |config| Some(config.http_port?.to_string())),
@@ -65,6 +68,8 @@ pub(super) static ROWS: &[Setting] = &[
              `ringlane cluster` commands",
         )
         .line_with("admin", |config| Some(config.admin?.to_string())),
+    setting("strict-health", Network, input!(strict_health, SWITCH))
+        .help("Make `/health` fail whenever `/safe-to-stop` does, as it did in 0.2.0"),
     setting("allowed-hosts", Network, ALLOWED_HOSTS).help(
         "Comma-separated names that the HTTP ports accept in `Host`, on loopback without users. IP \
          addresses and `localhost` are always accepted",

@@ -57,7 +57,7 @@ fn events(name: &str, former: &[Member], current: &[Member]) -> Vec<(&'static st
     let (Some(old), Some(new)) = (Service::by_roles(former), Service::by_roles(current)) else {
         return Vec::new();
     };
-    let words = |it: &Instance| format!("{} {}", it.address.ip(), it.address.port());
+    let words = |it: &Instance| format!("{} {}", it.address.host, it.address.port);
     let (from, to) = (words(&old.master), words(&new.master));
     let is_down = |instance: &Instance| current.iter().all(|it| it.id != instance.id);
     let mut events = Vec::new();

@@ -194,7 +194,7 @@ impl SingleCore {
         cx.clients.abort_where(|_| true);
     }
 
-    /// Closes the connections of subscribers and tracking clients, who would wait in vain.
+    /// Closes the connections of subscribers, monitors and tracking clients, who would wait in vain.
     fn follow(&mut self, confirmed: Confirmed, cx: &mut CoreContext<'_>, sending: &mut Sending) {
         assert_eq!(
             mem::replace(&mut self.role, Role::Following),
@@ -210,7 +210,8 @@ impl SingleCore {
             cx.clients.get_mut(index).into_iter().for_each(|it| it.session.decoder.lose_watches());
         }
         cx.clients.close_all(false, |client| {
-            !client.session.has_subscribed() || client.session.port_role() == PortRole::Sentinel
+            !(client.session.has_subscribed() || client.session.decoder.is_monitor())
+                || client.session.port_role() == PortRole::Sentinel
         });
     }
 

@@ -120,6 +120,13 @@ impl Group {
         self.lag.observe(leader, self.succession.members().len(), now)
     }
 
+    /// If this node leads, the entries that each member has yet to store.
+    pub(crate) fn entries_behind(&self) -> Vec<(ringlane_cluster_types::identity::NodeKey, u64)> {
+        let stored = self.replica.iter().flat_map(|replica| replica.acknowledged());
+        let last = stored.clone().map(|it| it.stored).max().unwrap_or(0);
+        stored.map(|it| (it.node.into(), last - it.stored)).collect()
+    }
+
     /// Asks for a quorum, if this node leads and wants to execute.
     fn probe(&mut self, cx: &mut GroupContext<'_, '_>) {
         let wants = self.goal() == Goal::Serve;

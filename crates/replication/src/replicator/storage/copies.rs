@@ -85,6 +85,10 @@ impl Copies {
         self.transfers.is_empty()
     }
 
+    pub(crate) fn subscribers(&self) -> impl Iterator<Item = NodeId> {
+        self.transfers.keys().copied()
+    }
+
     pub(crate) fn set_pace(&mut self, uptime: Duration, rate: Option<u64>) {
         if let Some((old, new)) = self.rate.zip(rate).filter(|(old, new)| old < new)
             && let Some(pause) = self.resume_at.checked_sub(uptime)

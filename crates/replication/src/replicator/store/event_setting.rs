@@ -1,7 +1,7 @@
-//! Passes a change of `notify-keyspace-events` on to all nodes.
+//! Exchanges `notify-keyspace-events` with the nodes of 0.3.0, which share no other setting.
 //!
-//! Applications set it once, at their start. Only the leader's value has an effect, so their events
-//! would otherwise end in silence at the next failover. The latest change wins.
+//! Applications set it once, at their start, so their events would otherwise end in silence during a
+//! rolling upgrade. The latest change wins.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -22,14 +22,14 @@ impl SentEventSettings {
     }
 
     /// Adopts another node's value, if that is newer.
-    pub(crate) fn on_message(&mut self, body: &[u8], node: &dyn Host, log: &SharedReplication) {
+    pub(crate) fn on_message(&mut self, body: &[u8], node: &dyn Host) {
         let Some((version, letters)) = body.split_first_chunk() else { return };
         let version = u64::from_le_bytes(*version);
         let letters = String::from_utf8_lossy(letters);
-        let before = node.event_setting(log);
-        node.adopt_event_setting(EventSetting { version, letters: letters.into() }, log);
+        let before = node.event_setting();
+        node.adopt_event_setting(EventSetting { version, letters: letters.into() });
         // Two nodes can have given different values the same version.
-        if node.event_setting(log) != before {
+        if node.event_setting() != before {
             self.0.clear();
         }
     }
@@ -42,7 +42,7 @@ impl SentEventSettings {
         }
         let lacks = |to: &NodeId| self.0.get(to) != Some(&version);
         for to in Vec::from_iter(post.outboxes.keys().copied().filter(lacks)) {
-            let EventSetting { version, letters } = node.event_setting(log);
+            let EventSetting { version, letters } = node.event_setting();
             let body = [&version.to_le_bytes(), letters.as_bytes()].concat();
             if post.offer(to, Topic::Events, &body) {
                 self.0.insert(to, version);

@@ -61,7 +61,7 @@ impl SingleGroup {
         cx: &mut GroupContext<'_, '_>,
     ) {
         if topic == Topic::Events {
-            self.event_setting.on_message(body, cx.host, cx.cores.shared);
+            self.event_setting.on_message(body, cx.host);
         } else if let Some(scripts) = &mut self.scripts {
             scripts.on_message(from, topic, body, cx.now, cx.post);
         }

@@ -1,0 +1,83 @@
+//! What programs have relied on with the coordinators of 0.2.0 also works with groups.
+
+use ringlane_config::Fsync;
+use ringlane_protocol::resp::RedisReply::Number;
+use ringlane_simulation::Fault;
+
+use super::cluster::{Cluster, SECOND};
+use crate::commands::error_of;
+
+#[test]
+fn a_message_for_a_channel_with_a_hash_tag_needs_no_quorum() {
+    let mut cluster = Cluster::form(1, Cluster::shape(3, 2));
+    let mut subscriber = cluster.send(0, &["SUBSCRIBE room:{7}"]);
+    (1..3).for_each(|node| cluster.simulation.crash(node));
+    cluster.simulation.pass(3 * SECOND);
+    assert_eq!(cluster.call(0, "PUBLISH room:{7} hello"), Number(1));
+    cluster.simulation.pass(SECOND / 10);
+    assert_eq!(subscriber.receive(&cluster.simulation).unwrap()[1].list()[2].text(), "hello");
+}
+
+#[test]
+fn reads_after_readonly_are_spread_over_the_replicas_and_find_the_clients_own_writes() {
+    let mut cluster = Cluster::form(1, Cluster::shape(3, 1));
+    let hits = |cluster: &mut Cluster, node| {
+        cluster.simulation.node(node).core_mut(0).engine().shard().counters().get_hits
+    };
+    for node in 0..3 {
+        let mut client = cluster.send(node, &["READONLY"]);
+        cluster.simulation.pass(SECOND / 10);
+        client.receive(&cluster.simulation).unwrap();
+        let mut call = |cluster: &mut Cluster, command: &str| {
+            client
+                .call(&mut cluster.simulation, &[crate::commands::words(command)])
+                .unwrap()
+                .remove(0)
+        };
+        for value in 0..20 {
+            call(&mut cluster, &format!("SET {{shop}}:key {value}"));
+            assert_eq!(call(&mut cluster, "GET {shop}:key").text(), value.to_string());
+        }
+        cluster.simulation.pass(3 * SECOND);
+        let before = hits(&mut cluster, node);
+        (0..20).for_each(|_| assert_eq!(call(&mut cluster, "GET {shop}:key").text(), "19"));
+        assert_eq!(hits(&mut cluster, node) - before, 20, "at node {node}");
+    }
+}
+
+#[test]
+fn the_rebalance_rate_of_a_joining_node_limits_its_copy() {
+    let seconds_at = |rate: Option<u64>| {
+        let mut cluster = Cluster::form(1, Cluster::shape(3, 1).with_memory(64 << 20));
+        cluster.call_all(0, (0..600).map(|key| format!("SETRANGE {key} 40000 x")));
+        let config = cluster.simulation.shape.config.cluster.as_mut().unwrap();
+        config.rebalance_bytes_per_second = rate.unwrap_or(config.rebalance_bytes_per_second);
+        let began = cluster.simulation.net.now();
+        cluster.simulation.grow();
+        cluster.settle();
+        (cluster.simulation.net.now() - began).as_secs()
+    };
+    let [fast, slow] = [None, Some(1 << 20)].map(seconds_at);
+    assert!(slow >= fast + 3, "{fast} s at the default, and {slow} s at 1 MiB a second");
+}
+
+#[test]
+fn a_majority_goes_on_after_a_crash_of_all_nodes_only_with_a_restart_wait() {
+    for wait in [None, Some(25 * SECOND)] {
+        let mut shape = Cluster::shape(3, 1).with_disk();
+        shape.config.journal.as_mut().unwrap().fsync = Fsync::EverySecond;
+        shape.later.restart_wait = wait;
+        let mut cluster = Cluster::form(1, shape);
+        cluster.call_all(0, (0..20).map(|key| format!("INCR {key}")));
+        cluster.simulation.pass(3 * SECOND);
+        cluster.simulation.crash(2);
+        (0..2).for_each(|node| _ = cluster.simulation.inject(Fault::Crash, node, SECOND));
+        cluster.simulation.pass(22 * SECOND);
+        assert!(error_of(&cluster.try_all(0, ["GET 0".into()]).unwrap()[0]).is_some());
+        cluster.simulation.pass(15 * SECOND);
+        for key in 0..if wait.is_some() { 20 } else { 1 } {
+            let reply = cluster.try_all(1, [format!("INCR {key}")]).unwrap().remove(0);
+            assert_eq!(reply == Number(2), wait.is_some(), "{reply:?}");
+        }
+    }
+}
