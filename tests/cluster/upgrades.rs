@@ -168,6 +168,10 @@ impl Deployment {
         for node in self.cluster.up() {
             self.outcome.account(node.address(), false);
             let (mut client, rounds) = (node.client(), self.rounds);
+            // No reply waits for a node that takes no part in such changes.
+            if node.release.is_none() {
+                assert_eq!(call(&mut client, "ACL SETUSER someone off"), "+OK");
+            }
             assert_eq!(call(&mut client, "GET counter"), rounds.to_string());
             for line in ["LLEN list", "HLEN hash", "SCARD set", "ZCARD scores"] {
                 assert_eq!(call(&mut client, line), format!(":{rounds}"), "{line}");
@@ -402,6 +406,22 @@ fn a_new_cluster_starts_finalized() {
         assert_eq!(cluster.nodes[1].stat("member:n0:link_version"), version);
         assert!(shown(&cluster.nodes[1], &FINALIZE).contains("already finalized"));
     }
+}
+
+#[test]
+fn an_even_number_of_members_is_finalized_only_by_force() {
+    let mut cluster = Cluster::form_by(&ringlane_harness::cluster::COORDINATORS, 1, &THREE_COPIES);
+    for id in ["b", "c", "d", "e"] {
+        let mut node = Node::new(id, cluster.nodes.first(), &THREE_COPIES);
+        node.start();
+        cluster.nodes.push(node);
+    }
+    cluster.wait_ready();
+    cluster.nodes[0].leave();
+    cluster.wait_ready();
+    let node = &cluster.nodes[1];
+    wait_for("the refusal", || refused(node, &FINALIZE).contains("it has 4 members"));
+    assert!(shown(node, &["finalize", "--yes", "--force"]).contains("is finalized"));
 }
 
 #[test]
