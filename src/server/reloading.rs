@@ -61,7 +61,7 @@ impl Reloading {
         if let Some(wanted) = &self.settings {
             let _ = wanted.try_send(());
         }
-        node.users_file.request(UsersFileQuery::Load);
+        node.users_file.on_signal();
         if let Some(tls) = &node.tls {
             tls.request_reload();
         } else if node.users_file().is_none() && self.settings.is_none() {
@@ -133,9 +133,12 @@ impl Node {
             let outcome = match job.as_ref().map(|job| job.query) {
                 Some(UsersFileQuery::Save) => self.write_users(path, &mut listed),
                 None if seen != before || seen == read => continue,
-                request => {
+                _ => {
                     read = seen;
-                    self.reload_users(path, &mut listed, request.is_some())
+                    // A signal for one node's certificate must not undo the changes of a whole cluster.
+                    let is_meant =
+                        |job: &Arc<UsersFileJob>| !job.is_signal || self.config.cluster.is_none();
+                    self.reload_users(path, &mut listed, job.as_ref().is_some_and(is_meant))
                 }
             };
             if let Err(why) = &outcome {
@@ -159,10 +162,16 @@ impl Node {
         match read_users(file) {
             Ok(users) if users == *listed && !is_requested => {}
             Ok(users) => {
-                listed.clone_from(&users);
+                let former = std::mem::replace(listed, users.clone());
                 let count = users.count();
-                self.load_users(users);
+                let ticket = self.load_users(users, (!is_requested).then_some(&former));
                 log::info!(kind = "reload"; "reloaded {path}: {count} users");
+                while let Some(ticket) = &ticket {
+                    match self.outcome_of(ticket) {
+                        Some(outcome) => return outcome,
+                        None => std::thread::sleep(std::time::Duration::from_millis(5)),
+                    }
+                }
             }
             Err(error) => return Err(format!("{path} {error}; keeping the previous users")),
         }

@@ -43,7 +43,9 @@ fn variable_of(name: &str) -> String {
 
 /// The configuration file that the environment names.
 pub(crate) fn config_file(variables: Variables<'_>) -> Option<PathBuf> {
-    variables(&variable_of("config")).filter(|it| !it.is_empty()).map(PathBuf::from)
+    variables(&variable_of("config")).filter(|it| !it.is_empty()).map(|path| {
+        crate::home::expand(path.as_ref(), Path::new("")).unwrap_or_else(|_| path.into())
+    })
 }
 
 /// The variables of a setting: that of its name, and then those of its aliases.

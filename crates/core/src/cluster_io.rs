@@ -136,7 +136,12 @@ impl CoreCluster {
             }
             engine.coordinate(now, &mut self.links, |coordinator, turn| match update {
                 CoreUpdate::Link(event) => coordinator.link(event, turn),
-                CoreUpdate::Notice(notice) => coordinator.notice(notice, turn),
+                CoreUpdate::Notice(notice) => {
+                    if coordinator.view().is_none() && cx.node.has_outdated_logins() {
+                        coordinator.expire_waiting_writes();
+                    }
+                    coordinator.notice(notice, turn);
+                }
             });
         }
         if has_new_members {

@@ -139,6 +139,7 @@ pub struct SharedNode {
     user_news: AtomicU64,
     /// It is locked before `logins`, `settings` and `audit`.
     live_changes: Mutex<live_changes::LiveChanges>,
+    joining: live_changes::Joining,
     audit: Mutex<AuditLog>,
     /// Copied on write while it has a reader, so that no core waits for a reader.
     slow_log: Mutex<Arc<SlowLog>>,
@@ -223,13 +224,12 @@ impl SharedNode {
     /// The shared state of a node that is about to start.
     pub fn new(config: NodeConfig, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, layout, replicated_log } = parts;
-        let page_pool = page_pool(&config, &host, layout.is_pooled);
         let detail = config.prefix_delimiter.is_some();
         let clock = Clock::start(host.clone());
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
             shard_capacity_bytes: config.shard_capacity_bytes(layout),
-            page_pool,
+            page_pool: page_pool(&config, &host, layout.is_pooled),
             keyspace_events: AtomicU16::new(config.notifications.keyspace_events.bits()),
             verbosity: AtomicU32::new(config.verbosity.into()),
             requires_login: AtomicBool::new(users.is_some()),
@@ -249,6 +249,7 @@ impl SharedNode {
             manager_reports: ManagerReports::default(),
             user_news: AtomicU64::new(0),
             live_changes: Mutex::default(),
+            joining: live_changes::Joining::default(),
             audit: Mutex::default(),
             stalls: Mutex::default(),
             slow_log: Mutex::new(Arc::new(SlowLog::new(config.slow_log))),

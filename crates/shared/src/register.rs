@@ -22,6 +22,9 @@ const MESSAGE_BYTES: usize = 32 << 10;
 /// A message without a confirmation is repeated after this long.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
 
+/// Maximum lost revisions that are remembered. Each matters until its client has got the reply.
+const LOSSES_MAX: usize = 4096;
+
 /// What a change is about. A kind that this release does not know is only passed on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
@@ -78,8 +81,10 @@ pub struct Entry {
     pub change: Change,
     /// Its place in the order in which this node has learned of the changes.
     pub revision: u64,
-    /// Another node has made the change, and no client has repeated it here.
-    pub is_foreign: bool,
+    /// Another node has made the change.
+    is_foreign: bool,
+    /// The last different value on this node, for a caller that needs that.
+    pub replaced: Option<Vec<u8>>,
     /// Why another node cannot apply it.
     pub refusal: Option<String>,
 }
@@ -99,6 +104,8 @@ pub struct Register {
     entries: BTreeMap<Subject, Entry>,
     revision: u64,
     peers: BTreeMap<NodeKey, Progress>,
+    /// The last revisions of this node that another has replaced, with the reason for their clients.
+    losses: BTreeMap<u64, &'static str>,
 }
 
 impl Register {
@@ -150,14 +157,31 @@ impl Register {
 
     fn insert(&mut self, subject: Subject, change: Change, is_foreign: bool) {
         self.revision += 1;
-        let entry = Entry { change, revision: self.revision, is_foreign, refusal: None };
+        let same = self.entries.get_mut(&subject).filter(|it| it.change.value == change.value);
+        let replaced = same.and_then(|it| it.replaced.take());
+        let entry = Entry { change, revision: self.revision, is_foreign, replaced, refusal: None };
         self.entries.insert(subject, entry);
+    }
+
+    /// This node's own change of `subject`, while a live node has yet to confirm it.
+    pub fn unconfirmed(&self, subject: &Subject) -> Option<&Entry> {
+        let confirmed = self.slowest_peer()?.1;
+        self.get(subject).filter(|it| !it.is_foreign && it.revision > confirmed)
+    }
+
+    /// Records `why` the change with this `revision` has no effect after all.
+    pub fn record_loss(&mut self, revision: u64, why: &'static str) {
+        self.losses.insert(revision, why);
+        if self.losses.len() > LOSSES_MAX {
+            self.losses.pop_first();
+        }
     }
 
     /// Why another node cannot apply one of these revisions.
     pub fn refusal(&self, revisions: &RangeInclusive<u64>) -> Option<&str> {
         let mut entries = self.entries.values().filter(|it| revisions.contains(&it.revision));
-        entries.find_map(|it| it.refusal.as_deref())
+        let loss = self.losses.range(revisions.clone()).next().map(|(_, why)| *why);
+        loss.or_else(|| entries.find_map(|it| it.refusal.as_deref()))
     }
 
     /// Sets the other nodes that are alive. A new process has got nothing.

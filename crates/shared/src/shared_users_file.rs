@@ -29,6 +29,8 @@ impl Default for SharedUsersFile {
 pub struct UsersFileJob {
     /// What is to be done.
     pub query: UsersFileQuery,
+    /// A signal has caused it, which need not be meant for the users.
+    pub is_signal: bool,
     /// Set by the file's thread. An error is a sentence for the client.
     pub outcome: OnceLock<Result<(), String>>,
 }
@@ -41,7 +43,16 @@ impl SharedUsersFile {
 
     /// Queues a job. `None` if the queue is full.
     pub fn request(&self, query: UsersFileQuery) -> Option<Arc<UsersFileJob>> {
-        let job = Arc::new(UsersFileJob { query, outcome: OnceLock::new() });
+        self.queue(query, false)
+    }
+
+    /// Queues the reload after a signal.
+    pub fn on_signal(&self) {
+        self.queue(UsersFileQuery::Load, true);
+    }
+
+    fn queue(&self, query: UsersFileQuery, is_signal: bool) -> Option<Arc<UsersFileJob>> {
+        let job = Arc::new(UsersFileJob { query, is_signal, outcome: OnceLock::new() });
         self.sender.try_send(job.clone()).is_ok().then_some(job)
     }
 }

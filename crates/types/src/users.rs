@@ -206,7 +206,11 @@ impl Account {
     }
 }
 
-fn check_name(name: &[u8]) -> Result<(), &'static str> {
+/// Checks that a user can have this name.
+///
+/// # Errors
+/// What a name is like.
+pub fn check_name(name: &[u8]) -> Result<(), &'static str> {
     let is_odd = |byte: &u8| *byte == b' ' || byte.is_ascii_control();
     match (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.iter().any(is_odd) {
         true => Ok(()),

@@ -89,6 +89,7 @@ fn a_node_that_has_missed_a_disabled_user_does_not_enable_it_again() {
 fn a_program_can_still_send_a_removal_to_every_node() {
     let mut group = clusters_with_users().next().unwrap();
     group.administer(0, "ACL SETUSER app on >old >new");
+    assert!(error_of(&group.administer(1, "ACL SETUSER app <mistyped")).is_some());
     for node in 0..3 {
         assert_eq!(group.administer(node, "ACL SETUSER app <old").text(), "OK");
     }
@@ -111,13 +112,68 @@ fn a_reload_gives_all_nodes_the_files_state_of_the_changed_users() {
     group.administer(0, "ACL SETUSER leaked off");
     group.administer(0, "ACL SETUSER app on >secret");
     let file = Users::parse(b"admin:secret\nleaked:renewed\nlocal:secret").unwrap();
-    group.simulation.node(1).state.load_users(file);
-    group.simulation.pass(SECOND / 10);
     let logins = ["leaked secret", "leaked renewed", "app secret", "local secret"];
-    assert_eq!(logins.map(|it| group.nodes_that_admit(it)), [0, 3, 0, 1]);
-    // From now on, a node that starts follows its own file.
-    group.restart(2);
-    assert_eq!(group.nodes_that_admit("leaked secret"), 1);
+    let mut load = |former: Option<&Users>| {
+        group.simulation.node(1).state.load_users(file.clone(), former);
+        group.simulation.pass(SECOND / 10);
+        logins.map(|it| group.nodes_that_admit(it))
+    };
+    // An edit of other users undoes nothing.
+    assert_eq!(load(Some(&Users::parse(b"leaked:renewed").unwrap())), [0, 0, 3, 1]);
+    assert_eq!(load(None), [2, 1, 0, 1]);
+}
+
+#[test]
+fn a_change_of_permissions_leaves_the_password_to_the_files() {
+    let mut group = clusters_with_users().next().unwrap();
+    group.administer(0, "ACL SETUSER leaked -keys");
+    let users = Users::parse(b"admin:secret\nleaked:rotated").unwrap();
+    group.simulation.shape.config.auth_file = Some(AuthFile { path: None, users });
+    (0..3).for_each(|node| group.restart(node));
+    assert_eq!(["leaked secret", "leaked rotated"].map(|it| group.nodes_that_admit(it)), [0, 3]);
+    assert!(group.administer(2, "ACL LIST").list()[1].text().ends_with("-keys"));
+}
+
+#[test]
+fn a_disabled_user_achieves_nothing_through_a_node_that_has_just_restarted() {
+    for isolation in [SECOND / 2, 5 * SECOND] {
+        let mut shape = Shape::new(3, 2).with_disk().with_replicated_log().with_groups();
+        shape.config.cluster.as_mut().unwrap().operation_timeout = 5 * SECOND;
+        let users = Users::parse(b"admin:secret\nleaked:secret").unwrap();
+        shape.config.auth_file = Some(AuthFile { path: None, users });
+        let mut group = Group::form(1, shape);
+        group.simulation.pass(2 * SECOND);
+        group.administer(0, "ACL SETUSER leaked off");
+        group.simulation.crash(2);
+        group.simulation.start(2);
+        group.simulation.inject(Fault::Partition, 2, isolation);
+        let _clients =
+            ["ACL SETUSER leaked on", "ACL SETUSER other on >secret", "SET key 1"].map(|command| {
+                let client = Connection::open(&mut group.simulation, 2, 0).unwrap();
+                client.send(&group.simulation, &["AUTH leaked secret", command].map(words));
+                client
+            });
+        group.simulation.pass(isolation);
+        group.await_health();
+        group.simulation.pass(SECOND);
+        assert_eq!(group.nodes_that_admit("leaked secret"), 0);
+        assert!(error_of(&group.reply_at(0, "AUTH other secret")).is_some());
+        assert_eq!(group.administer(0, "EXISTS key"), Number(0), "after {isolation:?}");
+    }
+}
+
+#[test]
+fn of_two_simultaneous_changes_of_one_password_the_lost_one_gets_an_error() {
+    let mut group = clusters_with_users().next().unwrap();
+    group.administer(0, "ACL SETUSER app on >old");
+    let mut clients = [0, 1].map(|node| group.client(node, "AUTH admin secret"));
+    clients[0].send(&group.simulation, &[words("ACL SETUSER app <old")]);
+    clients[1].send(&group.simulation, &[words("ACL SETUSER app >new")]);
+    let [removed, added] =
+        clients.each_mut().map(|it| error_of(&group.output(it).unwrap()[0]).is_none());
+    assert!(removed != added, "both commands have the same outcome");
+    let admitted = ["app old", "app new"].map(|it| group.nodes_that_admit(it) == 3);
+    assert_eq!(admitted, [!removed, added]);
 }
 
 #[test]
@@ -127,10 +183,11 @@ fn a_user_of_the_file_stays_deleted_after_more_deletions_than_are_remembered() {
     let mut client = group.client(0, "AUTH admin secret");
     for round in 0..5 {
         let names = Vec::from_iter((0..900).map(|number| format!("u{round}-{number}")));
-        let state = group.simulation.node(0).state.clone();
-        names.iter().for_each(|name| {
-            state.logins().change(|it| it.set(name.as_bytes(), [].into_iter(), |_| true).unwrap())
-        });
+        for state in [0, 2].map(|node| group.simulation.node(node).state.clone()) {
+            for name in names.iter().map(String::as_bytes) {
+                state.logins().change(|it| it.set(name, [].into_iter(), |_| true).unwrap());
+            }
+        }
         for names in names.chunks(30) {
             assert_eq!(
                 group.ask(&mut client, &format!("ACL DELUSER {}", names.join(" "))),

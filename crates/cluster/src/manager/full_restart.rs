@@ -83,6 +83,11 @@ impl Heritage {
 }
 
 impl ClusterManager {
+    /// Whether this node has stored data that belongs to a cluster.
+    pub fn has_cluster_data(&self) -> bool {
+        self.freshness.recovery_metadata.is_some()
+    }
+
     /// Combines the persisted data of this node and the other live nodes.
     pub(super) fn heritage(&self, now: Instant) -> Option<Heritage> {
         let entry = self.own_entry();

@@ -46,9 +46,10 @@ impl ClusterManager {
         self.living().chain(routers.filter(|known| known.alive))
     }
 
-    /// The identities of those.
+    /// The identities of those that reply to queries, which 0.1.0 does not.
     pub fn peers(&self) -> impl Iterator<Item = &Identity> {
-        self.living_with_routers().map(|known| &known.identity)
+        let identities = self.living_with_routers().map(|known| &known.identity);
+        identities.filter(|it| self.membership.link_version_at(it.gossip) > VERSION_MIN)
     }
 
     /// Remembers the state of a router. The dead ones are dropped at the limit.

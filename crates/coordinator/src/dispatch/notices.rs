@@ -180,7 +180,12 @@ impl Coordinator {
         if self.view().is_some() || step.as_millis() as i64 <= LEAD_MILLIS_MAX {
             return;
         }
-        // Writes that wait for the first view time out: their TTLs count from the wrong time.
+        // Their TTLs count from the wrong time.
+        self.expire_waiting_writes();
+    }
+
+    /// Makes the writes that wait for the first view time out.
+    pub fn expire_waiting_writes(&mut self) {
         for id in self.operations.ids(|operation| operation.task.asked.kind.may_change()) {
             let mut operation = self.operations.lend(id).expect("it was just listed");
             operation.task.asked.until = Instant::default();

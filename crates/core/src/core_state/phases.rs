@@ -248,6 +248,7 @@ impl CoreState {
 
     /// Records statistics, and collects what other threads have finished since the last heartbeat.
     pub(crate) fn collect_outcomes(&mut self) {
+        self.logins.review_waiting();
         let cx = &mut CoreContext::new(&mut self.engine, &mut self.clients, &self.view);
         count_admin_refusals(cx.clients, cx.node);
         self.statistics.record_outcomes(cx);

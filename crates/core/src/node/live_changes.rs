@@ -9,9 +9,10 @@
 //! confirmation  boot u64 | (subject | why it cannot be applied) ...
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::MutexGuard;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use log::Level;
@@ -48,6 +49,21 @@ const COPY_RATE: u8 = 11;
 
 /// How long a reply waits for a node that counts as alive.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long after its start a node holds logins and the replies to changes, unless it has joined by then.
+const JOIN_TIME: Duration = Duration::from_secs(2);
+/// Why a change of a user is lost.
+const CONFLICT: &str = "another client has changed that user at the same time, which prevails";
+
+/// How far a starting node has come in learning of the changes. Those precede its first roster.
+#[derive(Debug, Default)]
+pub(super) struct Joining {
+    is_done: AtomicBool,
+    /// It is known to have no data of a cluster.
+    is_new: AtomicBool,
+    /// Users have changed before it was done.
+    has_changed_users: AtomicBool,
+}
 
 /// A node's record of the changes.
 #[derive(Debug, Default)]
@@ -108,7 +124,9 @@ impl SharedNode {
             );
             self.log(Level::Warn, LogKind::Settings, node, line);
         }
-        let but = if changes.confirmed < *ticket.revisions.end() {
+        let but = if self.holds_logins() {
+            return None;
+        } else if changes.confirmed < *ticket.revisions.end() {
             if self.clock.now().distance(ticket.since) < CONFIRMATION_TIMEOUT {
                 return None;
             }
@@ -149,6 +167,10 @@ impl SharedNode {
             }
             self.review_confirmations(changes, manager);
         }
+        self.joining.is_new.store(!manager.has_cluster_data(), SeqCst);
+        if manager.roster().is_some() && !self.joining.is_done.swap(true, SeqCst) {
+            self.announce_user_news();
+        }
         // A node that starts must know of a disabled user before it gets the roster, and with it clients.
         effects.splice(..0, sends);
     }
@@ -156,8 +178,9 @@ impl SharedNode {
     fn review_confirmations(&self, changes: &mut LiveChanges, manager: &ClusterManager) {
         let slowest = changes.register.slowest_peer();
         let confirmed = slowest.map_or(changes.register.revision(), |(_, revision)| revision);
+        let is_expected = manager.roster().is_some() || !self.joining.is_new.load(SeqCst);
         changes.is_isolated =
-            self.config.mode().runs_log() && manager.roster().is_some() && manager.lacks_majority();
+            self.config.mode().runs_log() && is_expected && manager.lacks_majority();
         if confirmed < changes.register.revision() {
             changes.slowest = slowest.map(|(node, _)| name_of(node, manager)).unwrap_or_default();
         }
@@ -210,20 +233,33 @@ impl SharedNode {
     ) -> Vec<u8> {
         let mut reader = Reader::new(message);
         let mut subjects = Vec::new();
+        let mut confirmation = Vec::new();
+        confirmation.put_u64(manager.identity().boot.0);
         while let (Ok(subject), Ok(change)) =
             (Subject::read(&mut reader), Change::read(&mut reader))
         {
             let applies = !change.is_from_file || register.overrides_file(&subject);
-            if register.merge(&subject, change) && applies {
-                subjects.push(subject);
+            // Such a part is computed from its former value, so of two at once, one is lost.
+            let rival = register.unconfirmed(&subject).filter(|it| {
+                USER_PARTS[1..].contains(&subject.kind) && it.change.value != change.value
+            });
+            let rival = rival.map(|it| it.revision);
+            if register.merge(&subject, change) {
+                rival.into_iter().for_each(|revision| register.record_loss(revision, CONFLICT));
+                subjects.extend(applies.then_some(subject));
+            } else if rival.is_some() {
+                subject.write(&mut confirmation);
+                confirmation.put_long(CONFLICT.as_bytes());
             }
         }
-        let mut confirmation = Vec::new();
-        confirmation.put_u64(manager.identity().boot.0);
+        let mut users = BTreeSet::new();
         for subject in &subjects {
             let Some(entry) = register.get(subject) else { continue };
             let outcome = match subject.kind {
-                kind if USER_PARTS.contains(&kind) => self.adopt_user(register, &subject.name),
+                kind if USER_PARTS.contains(&kind) && !users.insert(&subject.name) => Ok(()),
+                kind if USER_PARTS.contains(&kind) => {
+                    self.adopt_user(register, &subject.name, &subjects)
+                }
                 SETTING | SOFT_LIMIT => self.adopt_setting(subject, &entry.change),
                 _ => {
                     self.adopt_operation(subject, &entry.change.value, manager.identity().key);

@@ -84,7 +84,7 @@ fn reply_to_acl(
             reply.bytes(&digits.as_bytes()[..bits.div_ceil(4)]);
         }
         AclQuery::Delete(names) => {
-            let (count, ticket) = cx.node.delete_users(names);
+            let (count, ticket) = cx.node.delete_users(names)?;
             reply.integer(count as i64);
             return Ok(ticket);
         }

@@ -81,6 +81,8 @@ impl CoreLogins {
         };
         let credentials = &Credentials { user, ..*credentials };
         let outcome = cx.node.logins().check(credentials, source, cx.now);
+        let is_throttled = matches!(outcome, Some(Err(LoginRefusal::TooMany)));
+        let outcome = outcome.filter(|_| is_throttled || !cx.node.holds_logins());
         let (token, attempt) = (cx.clients.at(index).token, credentials.attempt());
         let login = Login { token, attempt, source, client_name: client_name.map(Box::from), form };
         let Some(outcome) = outcome else {
@@ -97,6 +99,11 @@ impl CoreLogins {
     pub(crate) fn take_news(&mut self, node: &SharedNode) -> bool {
         let news = node.user_news();
         mem::replace(&mut self.news, news) != news
+    }
+
+    /// Makes the next turn look at the waiting logins again. A starting node's hold ends without any news.
+    pub(crate) fn review_waiting(&mut self) {
+        self.news = self.news.wrapping_sub(u64::from(!self.waiting.is_empty()));
     }
 
     /// Updates or closes the connections whose user has changed.
@@ -129,6 +136,9 @@ impl CoreLogins {
         rate_limiters: &mut RateLimiters,
     ) -> Vec<(u32, ReplyForm, CommandPlan)> {
         let mut ended = Vec::new();
+        if cx.node.holds_logins() {
+            return ended;
+        }
         for login in mem::take(&mut self.waiting) {
             if cx.clients.named(login.token).is_none_or(|it| it.life == Life::Aborted) {
                 continue;

@@ -159,7 +159,7 @@ pub(super) static ROWS: &[Setting] = &[
     setting("restart-wait", Membership, input!(restart_wait, DURATION))
         .help(
             "After a crash of all nodes, a majority goes on without the others this long after its \
-             start. Acknowledged writes may be lost",
+             start, but no sooner than after 20s. Acknowledged writes may be lost",
         )
         .unset_means("no limit"),
     setting("forget-after", Membership, field!(cluster?.forget_after, DURATION))
