@@ -19,7 +19,8 @@ use ringlane_cluster_types::link::{GROUPS_VERSION, VERSION, VERSION_MIN};
 use ringlane_cluster_types::quorum::AgreedQuorums;
 use ringlane_cluster_types::version::TieBreaker;
 use ringlane_ring::{
-    Arcs, NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters, ZONE_BYTES_MAX,
+    ArcIndex, Arcs, NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters,
+    ZONE_BYTES_MAX,
 };
 use ringlane_types::wire::{CodecError, Reader, Writer};
 
@@ -114,7 +115,8 @@ pub enum RosterChange {
         /// The new link version.
         version: u16,
     },
-    /// Begin or settle terms of the replicated log, unless the roster has changed.
+    /// Begin or settle terms of the replicated log. They are void under any other roster, unless they are
+    /// [carried over](Roster::carry_over) to it.
     Terms {
         /// The digest of the roster that the terms were derived from.
         parent: u64,
@@ -264,6 +266,17 @@ impl Roster {
         self.groups.len().min(other.groups.len()) > 1
             && (self.lineage, &self.members, self.quorums)
                 == (other.lineage, &other.members, other.quorums)
+    }
+
+    /// Those `terms` that would have been derived from this roster just as from an `earlier` one, because only
+    /// other groups have changed. Without them, a slow node would get no term while faster ones keep changing theirs.
+    pub(crate) fn carry_over(&self, terms: &[GroupTerm], earlier: &Self) -> RosterChange {
+        let changed = earlier.groups.iter().filter(|it| it.place_in(&self.groups).is_none());
+        let changed = ArcIndex::new(changed.map(|it| &it.arcs));
+        let are_alike = self.differs_only_in_groups(earlier);
+        let holds = |it: &&GroupTerm| are_alike && changed.overlapping(&it.arcs).next().is_none();
+        let groups = terms.iter().filter(holds).cloned().collect();
+        RosterChange::Terms { parent: self.digest, groups }
     }
 
     /// Whether this roster is a direct successor of `parent`.

@@ -238,10 +238,11 @@ impl RosterConsensus {
     fn request(
         &mut self,
         from: NodeKey,
-        change: RosterChange,
+        mut change: RosterChange,
         now: Instant,
         effects: &mut Vec<ConsensusEffect>,
     ) {
+        carry_over(&mut change, &self.log);
         if self.roster().is_some_and(|roster| roster.satisfies(&change)) {
             return;
         }
@@ -321,13 +322,18 @@ impl RosterConsensus {
                 now.after(self.random.random_range(COLLECTOR_PATIENCE..2 * COLLECTOR_PATIENCE)),
             );
         } else if self.proposal.is_none() {
-            // Each node takes longer to review more groups.
-            let groups = self.roster().map_or(0, |roster| roster.groups().len());
-            let at =
-                now.after((COLLECT_TIME * groups.div_ceil(200) as u32).min(COLLECTOR_PATIENCE / 2));
-            self.propose_at = Some(self.propose_at.map_or(at, |planned| planned.min(at)));
+            self.collect_terms(now);
         }
         self.requests.push(request);
+    }
+
+    /// Proposes once the other nodes have had the time to send their terms too.
+    fn collect_terms(&mut self, now: Instant) {
+        // Each node takes longer to review more groups.
+        let groups = self.roster().map_or(0, |roster| roster.groups().len());
+        let at =
+            now.after((COLLECT_TIME * groups.div_ceil(200) as u32).min(COLLECTOR_PATIENCE / 2));
+        self.propose_at = Some(self.propose_at.map_or(at, |planned| planned.min(at)));
     }
 
     /// Whether this node is a member and a change is requested.
@@ -641,6 +647,10 @@ impl RosterConsensus {
             self.collector = roster.members()[0].key;
         }
         self.withdraw_judgements();
+        // The other nodes send their terms to the collector again.
+        if self.collector == self.me {
+            self.requests.iter_mut().for_each(|it| carry_over(&mut it.change, &self.log));
+        }
         // A member that was just removed must not return because of an old request.
         let removed = |member: &RosterMember| {
             let before = self.log.iter().rev().nth(1);
@@ -653,7 +663,9 @@ impl RosterConsensus {
         });
         assert!(self.votes.is_empty() && self.proposal.is_none(), "votes are for one decision");
         effects.push(ConsensusEffect::Decided(roster));
-        if self.propose_at.is_none() && self.can_propose() {
+        if self.requests.iter().any(|it| is_terms(&it.change)) {
+            self.collect_terms(now);
+        } else if self.propose_at.is_none() && self.can_propose() {
             self.schedule_attempt(now);
         }
     }
@@ -716,6 +728,16 @@ impl RosterConsensus {
             }
             Some(_) => chain.iter().for_each(|roster| self.adopt(roster.clone(), now, effects)),
         }
+    }
+}
+
+/// Brings a request for terms from an earlier roster of the `log` to the latest.
+fn carry_over(change: &mut RosterChange, log: &VecDeque<Arc<Roster>>) {
+    if let RosterChange::Terms { parent, groups } = change
+        && let Some(latest) = log.back().filter(|it| it.digest() != *parent)
+        && let Some(earlier) = log.iter().rfind(|it| it.digest() == *parent)
+    {
+        *change = latest.carry_over(groups, earlier);
     }
 }
 

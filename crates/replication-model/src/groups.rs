@@ -34,7 +34,7 @@ pub enum Rule {
     SplitKeepsFormer,
     /// A leader that has proposed a merge executes nothing in the sources.
     MergeStopsService,
-    /// The proposal is void under any other roster.
+    /// The proposal is void once the roster has changed a source. Here a merge has all arcs, so any decision does.
     MergeNamesRoster,
     /// Even then, that leader executes only in terms above the origin's.
     ResumeAboveOrigin,

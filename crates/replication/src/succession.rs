@@ -1,8 +1,8 @@
 //! Chooses the terms of one replica group that a node proposes to the roster: the first one,
 //! failovers, handovers and changes of the members.
 //!
-//! A proposal names the roster that it was derived from, and is void under any other. Safety needs
-//! only that, and that `former` names the last settled members. All else here is about progress.
+//! A proposal names the roster that it was derived from, and is void once the members or its group have
+//! changed. Safety needs only that, and that `former` names the last settled members. All else here is about progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

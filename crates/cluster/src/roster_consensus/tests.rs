@@ -388,3 +388,42 @@ proptest! {
         let _ = ConsensusMessage::read(&mut Reader::new(&bytes));
     }
 }
+
+#[test]
+fn terms_from_an_earlier_roster_are_decided_unless_their_group_has_changed() {
+    use crate::roster::GroupTerm;
+    use ringlane_cluster_types::term::{Members, Term};
+    use ringlane_ring::Arcs;
+
+    let group = |slots, number| GroupTerm {
+        term: Term {
+            number,
+            leader: key("a").into(),
+            members: Members::new(vec![key("a").into()], 1, 1).unwrap(),
+            former: None,
+            forgotten: Vec::new(),
+            learner: None,
+        },
+        leader_boot: Boot(1),
+        arcs: Arcs::of_slots([slots]),
+        ends: Vec::new(),
+    };
+    let both = |first, second| vec![group(0..=99, first), group(100..=16383, second)];
+    let mut world = World::with_members(1, &["a", "b", "c"]);
+    let roster = |world: &World| world.nodes[&key("a")].consensus.roster().unwrap().clone();
+    let decide = |world: &mut World, at, parent, groups| {
+        world.request(at, RosterChange::Terms { parent, groups });
+        world.run(1_000);
+    };
+    let parent = roster(&world).digest();
+    decide(&mut world, "a", parent, both(1, 1));
+    let parent = roster(&world).digest();
+    decide(&mut world, "a", parent, vec![group(0..=99, 2)]);
+    decide(&mut world, "b", parent, both(3, 3));
+    assert_eq!(roster(&world).groups(), both(2, 3));
+    let parent = roster(&world).digest();
+    world.request("a", adding("d", 1));
+    world.run(1_000);
+    decide(&mut world, "b", parent, both(4, 4));
+    assert_eq!(roster(&world).groups(), both(2, 3), "the members have changed");
+}

@@ -23,13 +23,14 @@ pub(crate) struct Regrouper {
     /// The groups that execute no requests, in ascending order.
     sources: Vec<GroupKey>,
     draining_since: Option<Duration>,
-    /// The roster can adopt it at any time until it has changed.
+    /// The roster can adopt it at any time until its sources have changed.
     proposal: Option<Proposal>,
 }
 
 struct Proposal {
     parent: u64,
     successors: Vec<GroupTerm>,
+    draining_since: Duration,
 }
 
 impl Regrouper {
@@ -51,8 +52,13 @@ impl Regrouper {
         }
         let parent = roster.digest();
         if self.proposal.as_ref().is_none_or(|it| it.parent != parent) {
+            // Sources that are still there do not wait for a slow member once more.
+            let is_pending = |it: &Proposal| roster.group(&it.successors[0].arcs).is_none();
+            let pending = self.proposal.take().filter(is_pending).map(|it| it.draining_since);
+            let draining_since = self.draining_since.take().or(pending).unwrap_or(cx.uptime);
+            let successors = self.prepare(groups, draining_since, cx);
             self.proposal =
-                self.prepare(groups, cx).map(|successors| Proposal { parent, successors });
+                successors.map(|successors| Proposal { parent, successors, draining_since });
         }
         groups.awake_mut().for_each(|group| group.set_regrouping(false));
         self.sources.iter().for_each(|key| {
@@ -65,8 +71,12 @@ impl Regrouper {
         successors
     }
 
-    fn prepare(&mut self, groups: &Groups, cx: &GroupContext<'_, '_>) -> Option<Vec<GroupTerm>> {
-        let since = self.draining_since.take().unwrap_or(cx.uptime);
+    fn prepare(
+        &mut self,
+        groups: &Groups,
+        since: Duration,
+        cx: &GroupContext<'_, '_>,
+    ) -> Option<Vec<GroupTerm>> {
         let is_late = cx.uptime > since + grace_of(cx.config().operation_timeout);
         if is_late {
             // Only the splits that replicas need go on without a slow member.
