@@ -272,6 +272,7 @@ impl Simulation {
 
     fn run_node(&mut self, at: usize) {
         let (now, threads) = (self.net.now(), self.shape.cores());
+        let overload = self.overload_of(at);
         let Some(node) = self.nodes[at].as_mut().filter(|node| node.paused_until <= now) else {
             return;
         };
@@ -285,6 +286,9 @@ impl Simulation {
             {
                 self.turns += 1;
                 self.core_moves += node.turn(thread, now) as u64;
+                if let Some(wait_max) = overload {
+                    node.stall(thread, now + wait_max.mul_f64(self.random.random()));
+                }
             }
         }
         node.run_disk(now);

@@ -5,16 +5,17 @@ use std::time::Duration;
 use rand::RngExt;
 use ringlane_harness::cpu;
 use ringlane_replication::shared::LogLimits;
-use ringlane_simulation::Fault;
+use ringlane_simulation::{Fault, Simulation};
 
 use super::clients::Clients;
-use super::{GAP_MAX, SECOND, shape};
-use crate::commands::words;
+use super::{FOR_GOOD, GAP_MAX, SECOND, shape};
+use crate::commands::{pick, words};
 use crate::explore::{Case, Check, Random, Report, explore};
 use crate::replicas::group::Group;
 
 /// The data takes twelve seconds to copy.
 const KEYS: usize = 400;
+const SMALL_KEYS_PER_TAG: usize = 30;
 const VALUE_BYTES: usize = 30_000;
 const COPIED_BYTES_PER_SECOND: u64 = 1 << 20;
 
@@ -25,11 +26,14 @@ struct Setup {
     seed: u64,
     /// How long the first three nodes have run. A new cluster has only one group.
     age: Duration,
+    /// On overloaded hosts, the milliseconds for which each node may wait for a CPU after a turn, and for its disk.
+    waits: Option<[u64; 7]>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Join,
+    Wait(Duration),
     /// The nodes with these bits get no CPU for this long, and the next step waits for that.
     Pause(u8, Duration),
 }
@@ -43,19 +47,27 @@ impl Check for Joins {
     }
 
     fn case_count(&self) -> u64 {
-        2
+        3
     }
 
     fn generate(&self, case: u64, random: &mut Random) -> Case<Setup, Step> {
-        let setup = Setup { seed: random.random(), age: SECOND * random.random_range(0..15) };
+        let is_overloaded = case % 3 == 2;
+        let setup = Setup {
+            seed: random.random(),
+            age: SECOND * random.random_range(0..15),
+            waits: is_overloaded.then(|| {
+                [40, 40, 40, 0, 0, 0, 0].map(|least| pick(&[1, 5, 20, 40], random).max(least))
+            }),
+        };
         let mut steps = Vec::new();
         for number in 0..12 {
             steps.extend((number < 4).then_some(Step::Join));
             let length = SECOND.mul_f64(random.random_range(0.1..2.0));
             let nodes = 3 + (number + 1).min(4);
-            let pause = match case % 2 {
+            let pause = match case % 3 {
                 0 => Step::Pause(1 << random.random_range(0..nodes), length),
-                _ => Step::Pause(random.random(), length + SECOND),
+                1 => Step::Pause(random.random(), length + SECOND),
+                _ => Step::Wait(length),
             };
             steps.push(pause);
         }
@@ -66,18 +78,35 @@ impl Check for Joins {
         let mut shape = shape(3, 1, true).with_memory(64 << 20);
         let regroup_after = LogLimits::of(&shape.config).regroup_after;
         shape.replicated_log.as_mut().unwrap().regroup_after = regroup_after;
-        shape.config.cluster.as_mut().unwrap().rebalance_bytes_per_second = COPIED_BYTES_PER_SECOND;
+        let cluster = shape.config.cluster.as_mut().unwrap();
+        cluster.rebalance_bytes_per_second = COPIED_BYTES_PER_SECOND;
+        // Waiting for a CPU matters with many groups, and with keys that take many turns to search.
+        let small_keys = if setup.waits.is_some() { SMALL_KEYS_PER_TAG } else { 1 };
+        cluster.points_per_weight = if setup.waits.is_some() { 20 } else { 8 };
         let mut group = Group::form(setup.seed, shape);
         for key in 0..KEYS {
-            group.call_at(0, &[words(&format!("SETRANGE {key} {VALUE_BYTES} x"))]).unwrap();
+            let small = (0..small_keys).map(|it| format!(" {{{key}}}{it} x"));
+            let commands = [
+                format!("SETRANGE {key} {VALUE_BYTES} x"),
+                format!("MSET{}", String::from_iter(small)),
+            ];
+            group.call_at(0, &commands.map(|it| words(&it))).unwrap();
         }
         let simulation = &mut group.simulation;
         simulation.pass(setup.age);
+        let overload = |node: usize, simulation: &mut Simulation| {
+            if let Some(waits) = setup.waits {
+                simulation.inject(Fault::Overload(waits[node]), node, FOR_GOOD);
+                simulation.inject(Fault::SlowDisk(waits[node]), node, FOR_GOOD);
+            }
+        };
+        (0..3).for_each(|node| overload(node, simulation));
         let mut clients = Clients::at(&[0, 1, 2], simulation);
         let mut gaps = Vec::new();
         for step in steps {
             match *step {
-                Step::Join => _ = simulation.grow(),
+                Step::Join => overload(simulation.grow(), simulation),
+                Step::Wait(length) => gaps.push(clients.run(length, simulation)),
                 Step::Pause(bits, length) if bits.count_ones() > 1 => {
                     for node in (0..simulation.nodes.len()).filter(|node| bits >> node & 1 == 1) {
                         simulation.inject(Fault::Pause, node, length);
@@ -94,7 +123,8 @@ impl Check for Joins {
                 }
             }
         }
-        gaps.push(clients.run(GAP_MAX + SECOND, simulation));
+        // The groups follow the ring ten seconds after the last join.
+        gaps.push(clients.run(regroup_after + SECOND, simulation));
         if let Some(gap) = gaps.into_iter().filter_map(|gap| gap.longer_than(GAP_MAX)).next_back() {
             let status = simulation.node(0).summary().unwrap_or_default();
             report.fail("requests fail for more than five seconds", format!("{gap}; {status}"));

@@ -188,11 +188,12 @@ impl LogCore {
             Execution::Single(single) => single.end_turn(cx, sending, cores),
             Execution::Spread(spread) => spread.end_turn(cx, links, cores),
         };
-        self.parts.advance(cx.engine, cx.engine.shard().expiry_time(cx.now), cores);
+        let has_parts = self.parts.advance(cx.engine, cx.engine.shard().expiry_time(cx.now), cores);
         let is_overdrawn =
             self.single().is_none_or(|it| it.is_following()) && cx.engine.shard().is_overdrawn();
         cores.count_overdrawn(&mut self.is_overdrawn, is_overdrawn);
         has_more
+            || has_parts
             || cx.now < self.paused_until && !cores.shared.pauses_clients()
             || !cx.engine.shard().admits_transactions() && cores.shared.holders.load(SeqCst) == 0
     }

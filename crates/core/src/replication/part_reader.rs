@@ -41,17 +41,27 @@ impl PartReader {
         self.rests.remove(&subscriber).into_iter().for_each(|rest| shard.abandon_copy(rest));
     }
 
-    /// Reads and reports the parts that need not wait, and holds new transactions back for the others.
-    pub(super) fn advance(&mut self, engine: &mut Engine, now: Instant, cores: &mut Cores<'_>) {
-        while let Some(request) = self.requests.front()
-            && (matches!(request.selection, Selection::Rest) || is_between_transactions(engine))
-        {
-            let request = self.requests.pop_front().expect("one waits");
+    /// Reads and reports the next part, or holds new transactions back until that is possible. One part is all
+    /// that a turn takes, however many groups are being copied. True if the core needs another turn at once.
+    pub(super) fn advance(
+        &mut self,
+        engine: &mut Engine,
+        now: Instant,
+        cores: &mut Cores<'_>,
+    ) -> bool {
+        let request = self.requests.front().filter(|request| {
+            matches!(request.selection, Selection::Rest) || is_between_transactions(engine)
+        });
+        let request = if request.is_some() { self.requests.pop_front() } else { None };
+        let has_more = !self.requests.is_empty();
+        let waits = has_more && request.is_none();
+        if let Some(request) = request {
             let group = request.subscriber.group;
             let reply = self.read(request, engine, cores.shared.limits.slice_bytes, now);
             cores.report(engine.config().core, Report::Part(group, Box::new(reply)));
         }
-        cores.hold(&mut self.is_holding, !self.requests.is_empty());
+        cores.hold(&mut self.is_holding, waits);
+        has_more && !waits
     }
 
     /// Reads about `bytes`.

@@ -353,9 +353,7 @@ impl Group {
                 return false;
             }
             let holders = self.succession.holders(&cx.ledger.group(key).holders);
-            if cx.ledger.group(key).holders != holders {
-                cx.ledger.change_group(key, |it| it.holders = holders);
-            }
+            cx.ledger.set_holders(key, holders);
             assert!(
                 !(is_executing && replica.is_deposed_by(term)),
                 "StopBeforeSteppingDown: a term deposes no leader that executes"

@@ -29,8 +29,8 @@ pub(crate) struct Groups {
     /// The nodes of whose frames all groups know, since the last heartbeat or notice.
     heard: BTreeSet<NodeId>,
     admission: Admission,
-    /// The groups have yet to be compared with the latest roster.
-    has_new_roster: bool,
+    /// How many groups that the latest roster has replaced have yet to end; `None` until they have been counted.
+    ending: Option<usize>,
     /// The terms without which this node cannot take part in some groups.
     needed_terms: Vec<GroupTerm>,
 }
@@ -56,7 +56,7 @@ impl Groups {
             awake: Vec::new(),
             heard: BTreeSet::new(),
             admission: Admission::Pending,
-            has_new_roster: false,
+            ending: Some(0),
             needed_terms: Vec::new(),
         };
         groups.arrange();
@@ -226,7 +226,7 @@ impl Groups {
                 if self.admission == Admission::Pending && self.nodes().is_admitted() {
                     self.admission = Admission::Listed;
                 }
-                self.has_new_roster = true;
+                self.ending = None;
                 self.needed_terms = Vec::new();
             }
             ManagerNotice::Restarted { .. } => self.admission = Admission::Pending,
@@ -245,17 +245,23 @@ impl Groups {
             self.join(cx);
             has_changed = true;
         }
-        if self.has_new_roster
-            && self.awake().all(|it| it.has_ended() || !it.succession.is_regrouped())
-        {
-            if self.awake().any(|it| it.succession.is_regrouped()) {
-                self.regroup(cx);
+        if self.ending != Some(0) {
+            let regrouped = self.awake().filter(|it| it.succession.is_regrouped());
+            let (ended, ending): (Vec<_>, Vec<_>) = regrouped.partition(|it| it.has_ended());
+            let (has_sources, ending) = (!ended.is_empty(), ending.len());
+            if self.ending.replace(ending) != Some(ending) {
+                if has_sources {
+                    self.regroup(cx);
+                }
+                if ending == 0 {
+                    self.record_write_quorum(cx);
+                }
+                has_changed = true;
             }
-            self.record_write_quorum(cx);
-            self.has_new_roster = false;
-            has_changed = true;
         }
-        self.awake_mut().fold(has_changed, |any, group| group.take_roster(cx) | any)
+        self.awake_mut().for_each(|group| has_changed |= group.take_roster(cx));
+        cx.ledger.persist_holders();
+        has_changed
     }
 
     /// Stores the configured write quorum, once that many members of each group have its log.
@@ -295,25 +301,43 @@ impl Groups {
         self.admission = Admission::Joined;
     }
 
-    /// Replaces the groups that the roster no longer has, and stores the result as one checkpoint.
+    /// The groups that have to wait for one that has yet to end, because they share a successor in the `roster` with it,
+    /// or with another that waits. No others do: while nodes join, some group is always about to end.
+    fn waiting_sources(&self, roster: &Roster) -> BTreeSet<GroupKey> {
+        let successors = ArcIndex::new(roster.groups().iter().map(|it| &it.arcs));
+        let mut pending = Vec::from_iter(self.iter().filter(|it| !it.has_ended()));
+        let mut waiting = BTreeSet::new();
+        while let Some(group) = pending.pop() {
+            if group.succession.is_regrouped() && waiting.insert(group.key()) {
+                let arcs = successors.overlapping(group.arcs()).map(|at| &roster.groups()[at].arcs);
+                let sources = arcs.flat_map(|arcs| self.by_point.overlapping(arcs));
+                pending.extend(sources.map(|at| &self.all[at]));
+            }
+        }
+        waiting
+    }
+
+    /// Replaces the ended groups that the roster no longer has, and stores the result as one checkpoint.
     fn regroup(&mut self, cx: &mut GroupContext<'_, '_>) {
         let roster = self.roster().expect("it has admitted this node").clone();
-        let index = ArcIndex::new(self.iter().map(Group::arcs));
+        self.needed_terms.clear();
         // A group's messages can overtake the roster that has formed it again. Regrouping by an earlier
         // roster would drop what this node has acknowledged since.
         for successor in
             roster.groups().iter().filter(|it| !self.by_digest.contains_key(&it.arcs.digest()))
         {
-            let sources = index.overlapping(&successor.arcs).map(|at| &self.all[at]);
+            let sources = self.by_point.overlapping(&successor.arcs).map(|at| &self.all[at]);
             let known = sources.map(|it| it.known_term(cx.ledger)).fold(0, u64::max);
             if known > successor.term.number {
                 self.needed_terms.push(renumbered(successor, known, cx.now));
             }
         }
-        if !self.needed_terms.is_empty() {
+        let waiting = self.waiting_sources(&roster);
+        let is_source = |it: &Group| it.succession.is_regrouped() && !waiting.contains(&it.key());
+        if !self.needed_terms.is_empty() || !self.iter().any(is_source) {
             return;
         }
-        let sources = Vec::from_iter(self.all.extract_if(.., |it| it.succession.is_regrouped()));
+        let sources = Vec::from_iter(self.all.extract_if(.., |it| is_source(it)));
 
         let mut rows = Vec::from_iter(self.iter().map(|it| cx.ledger.group(it.key()).clone()));
         let index = ArcIndex::new(sources.iter().map(Group::arcs));

@@ -17,6 +17,8 @@ pub enum Fault {
     Stall,
     /// The whole process gets no CPU.
     Pause,
+    /// The host is short of CPU time: after each turn, a thread waits for up to this many milliseconds.
+    Overload(u64),
     /// All links to other nodes break once.
     Reset,
     /// Nothing travels between the node and any other node. Clients still reach it.
@@ -90,7 +92,7 @@ impl Simulation {
                 node.stop();
             }
             Fault::Crash => self.crash(at),
-            Fault::Restart => {}
+            Fault::Restart | Fault::Overload(_) => {}
             Fault::ClockStep(seconds) => self.shift_clock(at, seconds),
         }
         true
@@ -158,9 +160,17 @@ impl Simulation {
                 Fault::ClockStep(_) => self.shift_clock(ended.node, 0),
                 Fault::Partition | Fault::Cut(_) | Fault::OneWay(_) => self.apply_cuts(),
                 Fault::Stall | Fault::Pause | Fault::Reset => {}
-                Fault::HungDisk | Fault::SlowDisk(_) => {}
+                Fault::HungDisk | Fault::SlowDisk(_) | Fault::Overload(_) => {}
             }
         }
+    }
+
+    /// The longest wait of a node's threads for a CPU, if its host is overloaded.
+    pub(super) fn overload_of(&self, at: usize) -> Option<Duration> {
+        self.faults.iter().find_map(|it| match it.fault {
+            Fault::Overload(millis) if it.node == at => Some(Duration::from_millis(millis)),
+            _ => None,
+        })
     }
 
     fn shift_clock(&self, at: usize, seconds: i64) {

@@ -1,7 +1,7 @@
 //! What a core does only with several groups, when its shard has keys that it leads beside keys that it
 //! follows, and its coordinator chooses their versions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use ringlane_replication::shared::{
     GroupKey, LeaderOrder, LeaderReport, LogStart, Order, REPLICATOR_CORE, Report,
     SharedReplication, TIME_EVERY,
 };
-use ringlane_ring::KeySet;
+use ringlane_ring::{Arcs, KeySet};
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
 
@@ -80,7 +80,7 @@ impl SpreadCore {
                     cx.engine.shard_mut().keep_recovery_metadata(&[]);
                 }
             }
-            Order::Drop(keys) => self.drops.groups.push_back(keys),
+            Order::Drop(keys) => self.drops.waiting.push(keys),
             _ => unreachable!("it is for a cluster with a leader"),
         }
     }
@@ -217,28 +217,40 @@ impl SpreadCore {
     }
 }
 
-/// The groups whose keys a core is removing, and the cursor of the first.
+/// The groups whose keys a core removes. One search of the shard serves all that were waiting when it began.
 #[derive(Default)]
 struct Drops {
-    groups: VecDeque<KeySet>,
+    waiting: Vec<KeySet>,
+    search: Option<Search>,
+}
+
+struct Search {
+    groups: Vec<GroupKey>,
+    keys: KeySet,
     cursor: u64,
 }
 
 impl Drops {
     /// Removes a slice of the keys. True if more are left.
     fn advance(&mut self, cx: &mut CoreContext<'_>, cores: &mut Cores<'_>) -> bool {
-        let Some(keys) = self.groups.front() else { return false };
+        let Some(mut search) = self.search.take().or_else(|| self.begin()) else { return false };
         let time = cx.engine.shard().expiry_time(cx.now);
-        let next = cx.engine.shard_mut().drop_keys(keys, self.cursor, time);
-        if next.is_none() {
-            cores.report(
-                cx.engine.config().core,
-                Report::Applied { group: keys.arcs.first(), is_stored: true },
-            );
-            self.groups.pop_front();
+        if let Some(cursor) = cx.engine.shard_mut().drop_keys(&search.keys, search.cursor, time) {
+            search.cursor = cursor;
+            self.search = Some(search);
+            return true;
         }
-        self.cursor = next.unwrap_or(0);
-        !self.groups.is_empty()
+        for group in search.groups {
+            cores.report(cx.engine.config().core, Report::Applied { group, is_stored: true });
+        }
+        !self.waiting.is_empty()
+    }
+
+    fn begin(&mut self) -> Option<Search> {
+        let points = self.waiting.first()?.points;
+        let arcs = Arcs::union(self.waiting.iter().map(|keys| &keys.arcs));
+        let groups = self.waiting.drain(..).map(|keys| keys.arcs.first()).collect();
+        Some(Search { groups, keys: KeySet { points, arcs }, cursor: 0 })
     }
 }
 

@@ -11,6 +11,7 @@ use crate::shared::{GroupKey, REPLICATOR_CORE, SharedReplication};
 use crate::protocol::Progress;
 use ringlane_cluster_types::flushed::DelayedFlushes;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
+use ringlane_cluster_types::term::NodeId;
 use ringlane_journal::{JournalLane, JournalRecord};
 
 use crate::host::{Host, Journal};
@@ -46,6 +47,7 @@ pub(crate) struct Ledger {
     longest_write_bytes: usize,
     /// The watermarks that have differed from their predecessors only in their time.
     quiet_watermarks: u64,
+    has_new_holders: bool,
 }
 
 struct Disk {
@@ -116,6 +118,7 @@ impl Ledger {
             full_heartbeats: 0,
             longest_write_bytes: 0,
             quiet_watermarks: 0,
+            has_new_holders: false,
             disk: node.journal().map(disk),
         }
     }
@@ -176,6 +179,20 @@ impl Ledger {
     ) {
         let row = self.row_of(key);
         self.change(|it| change(&mut it.groups[row]));
+    }
+
+    /// Sets the holders of a group. A new roster can change those of all groups, so one call of
+    /// [`Self::persist_holders`] writes them together.
+    pub(crate) fn set_holders(&mut self, key: GroupKey, holders: Vec<NodeId>) {
+        let row = self.row_of(key);
+        self.has_new_holders |= self.checkpoint.groups[row].holders != holders;
+        self.checkpoint.groups[row].holders = holders;
+    }
+
+    pub(crate) fn persist_holders(&mut self) {
+        if std::mem::take(&mut self.has_new_holders) {
+            self.persist(Vec::new());
+        }
     }
 
     /// Persists the `records` with which the shards have reached this `progress` of a group.
