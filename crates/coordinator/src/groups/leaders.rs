@@ -329,7 +329,13 @@ impl Coordinator {
         let is_gone = !topology.peers.is_present(to.node);
         if !task.is_read_only() {
             let since = now.before(DEPOSED_PATIENCE);
-            let is_deposed = is_replaced && sent_at <= since && topology.peers.is_silent(to, since);
+            if sent_at <= since {
+                topology.peers.record_if_silent(to, since, now);
+            }
+            // An earlier request may have shown the silence.
+            let is_silent = sent_at <= since && topology.peers.is_silent(to, since)
+                || topology.peers.is_stalled_for(to, DEPOSED_PATIENCE, now);
+            let is_deposed = is_replaced && is_silent;
             if !is_gone && !is_deposed {
                 return Step::Wait;
             }

@@ -123,7 +123,8 @@ impl Replicating {
         if let Some(replicator) =
             self.replicator.as_mut().filter(|_| uptime + period / 2 >= self.heartbeat_at)
         {
-            self.heartbeat_at = self.heartbeat_at.max(uptime) + period;
+            // Small delays do not add up.
+            self.heartbeat_at = self.heartbeat_at.max(uptime.saturating_sub(period / 3)) + period;
             replicator.on_heartbeat(silent_max, cx.now, cx.node, &self.shared);
         }
         apply_timeout(cx.engine, cx.node);
