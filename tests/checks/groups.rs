@@ -6,6 +6,7 @@
 mod cases;
 pub mod cluster;
 mod delayed_flushes;
+mod key_events;
 mod leaderless;
 mod messages;
 mod migration;

@@ -23,6 +23,7 @@ use ringlane_types::wire::{CodecError, Reader, Writer};
 use ringlane_types::{ValueType, codec};
 
 mod collection;
+mod key_events;
 mod lease;
 mod leave;
 mod legacy;
@@ -35,6 +36,7 @@ mod transaction;
 mod wait;
 
 pub use collection::CollectionMessage;
+pub use key_events::KeyEventMessage;
 pub use lease::LeaseMessage;
 pub use leave::{ForgottenNode, LeaveMessage};
 pub use legacy::intent::{IntentMessage, KeyReport, ReplicaReport, Sighting};

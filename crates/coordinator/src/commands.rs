@@ -17,6 +17,7 @@ use ringlane_types::time::Instant;
 pub(crate) mod backing;
 pub(crate) mod delayed_flushes;
 pub(crate) mod flushing;
+pub(crate) mod key_events;
 pub(crate) mod listers;
 pub(crate) mod queries;
 

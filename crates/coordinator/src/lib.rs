@@ -111,6 +111,7 @@ mod state;
 mod tests;
 mod transaction;
 
+pub use commands::key_events::RemoteEvent;
 pub use commands::listers::{ListedKeys, Listers};
 pub use commands::queries::{PeerTicket, ReachableMember};
 pub use groups::committing::CountRequest;
@@ -206,6 +207,9 @@ pub trait Effects {
     /// Invalidates the client-side caches of `key`, or of all keys if it is `None`.
     fn invalidate(&mut self, _key: Option<Key<'_>>) {}
 
+    /// Passes news of other nodes to the subscribers to keyspace notifications.
+    fn notify_event(&mut self, _event: RemoteEvent<'_>) {}
+
     /// Handles another node's note about a client that is blocked waiting for elements.
     fn record_wait(&mut self, _note: ringlane_cluster::message::WaitNote) {}
 
@@ -248,6 +252,7 @@ pub struct Coordinator {
     barriers: Barriers,
     delayed_flushes: FlushSchedule,
     queries: commands::queries::Queries,
+    key_events: commands::key_events::KeyEvents,
     chains: groups::chains::Chains,
     count_requests: Vec<CountRequest>,
     read_requests: Vec<ReadRequest>,
@@ -311,6 +316,7 @@ impl Coordinator {
             barriers: Barriers::default(),
             delayed_flushes: FlushSchedule::default(),
             queries: commands::queries::Queries::default(),
+            key_events: commands::key_events::KeyEvents::default(),
             chains: groups::chains::Chains::new(hasher()),
             count_requests: Vec::new(),
             read_requests: Vec::new(),

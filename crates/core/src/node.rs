@@ -576,6 +576,18 @@ impl SharedNode {
         self.keyspace_events().are_enabled() || self.config.notifications.change_channel.is_some()
     }
 
+    /// The classes of events that subscribers may be notified of.
+    #[inline]
+    pub(crate) fn event_classes(&self) -> KeyspaceEvents {
+        match self.keyspace_events() {
+            _ if self.config.notifications.change_channel.is_some() => {
+                KeyspaceEvents::from_bits(u16::MAX)
+            }
+            events if events.are_enabled() => events,
+            _ => KeyspaceEvents::default(),
+        }
+    }
+
     /// When the last flush_all takes effect, zero for never.
     pub fn flushed_at(&self) -> Instant {
         Instant::from_millis(self.flushed_at_millis.load(Ordering::Relaxed))

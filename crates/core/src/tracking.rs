@@ -22,7 +22,7 @@ use crate::node::SharedNode;
 use keyspace_events::{Announcer, in_json};
 use ringlane_coordinator::Coordinator;
 use ringlane_engine::Engine;
-use ringlane_pubsub::{BEHIND_SLOT, ChangedKey, ChangedKeys};
+use ringlane_pubsub::{Audience, BEHIND_SLOT, ChangeOrigin, ChangedKey, ChangedKeys, PubSub};
 use ringlane_shard::ShardChange;
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::{Databases, Key};
@@ -76,6 +76,17 @@ impl KeyChanges {
         }
     }
 
+    /// Queues the keyspace events of other nodes. True if there were any news.
+    #[inline]
+    pub(crate) fn take_remote_events(&mut self, cx: &mut CoreContext<'_>) -> bool {
+        let Some(events) = cx.engine.take_remote_events() else { return false };
+        events.changes.into_iter().for_each(|keys| self.queue(cx.engine, keys));
+        if events.are_incomplete {
+            end_listeners(cx.engine.pubsub_mut(), Audience::ExceptPerNode, cx.node);
+        }
+        true
+    }
+
     fn queue(&mut self, engine: &Engine, mut keys: ChangedKeys) {
         if self.lists.back_mut().is_some_and(|last| last.append(&keys)) {
             return;
@@ -98,22 +109,21 @@ impl KeyChanges {
             if keys.take_all() {
                 reported += pubsub.invalidate_all();
                 if has_events {
-                    pubsub.end_listeners();
-                    let kind = LogKind::Subscriber;
-                    let line = format_args!(
-                        "disconnected the subscribers to keyspace notifications because some \
-                         notifications were lost"
-                    );
-                    cx.node.log(Level::Warn, kind, "changes", line);
+                    end_listeners(pubsub, Audience::All, cx.node);
                 }
             }
-            let Some(ChangedKey { key, author, change }) = keys.next_key() else {
+            let Some(ChangedKey { key, author, change, origin }) = keys.next_key() else {
                 self.lists.pop_front();
                 continue;
             };
-            reported += pubsub.invalidate(key.bytes, author);
-            if has_events && let Some(change) = change {
-                let audience = announcer.audience(key, cx.engine.coordinator());
+            reported += match origin {
+                ChangeOrigin::Remote => 1,
+                _ => pubsub.invalidate(key.bytes, author),
+            };
+            if has_events
+                && let Some(change) = change
+                && let Some(audience) = announcer.audience(key, origin, cx.engine.coordinator())
+            {
                 reported += announcer.announce(key, change, audience, cx.engine.pubsub_mut());
             }
         }
@@ -128,6 +138,17 @@ impl KeyChanges {
     }
 }
 
+#[cold]
+fn end_listeners(pubsub: &mut PubSub, audience: Audience, node: &SharedNode) {
+    if pubsub.end_listeners(audience) > 0 {
+        let line = format_args!(
+            "disconnected the subscribers to keyspace notifications because some notifications \
+             were lost"
+        );
+        node.log(Level::Warn, LogKind::Subscriber, "changes", line);
+    }
+}
+
 /// Tracks the shard's changes while any core has an interested client. Runs before requests are
 /// read, because their clients may already know of a listener. Returns whether requests must
 /// wait until keyspace notifications are delivered.
@@ -135,7 +156,7 @@ impl KeyChanges {
 pub(crate) fn track_changes(engine: &mut Engine, node: &SharedNode, mesh: &mut Mesh) -> bool {
     let events = node.reports_events();
     mesh.set_reports_events(events);
-    engine.coordinator_mut().into_iter().for_each(|it| it.set_reports_events(events));
+    engine.coordinator_mut().into_iter().for_each(|it| it.set_event_classes(node.event_classes()));
     engine.order_events(events && mesh.interests.have_listeners() && node.reports_commands());
     let is_wanted = engine.pubsub().trackers() > 0
         || mesh.want_changes(events)
@@ -178,7 +199,11 @@ pub(crate) fn track_other_nodes(
             mesh.send(core, CoreMessage::Flushed(Databases::NONE));
         }
         for key in &invalidated.keys {
-            mesh.notify_change(core, &ChangedKey { key: key.get(), author: 0, change: None });
+            let origin = ChangeOrigin::Replicated;
+            mesh.notify_change(
+                core,
+                &ChangedKey { key: key.get(), author: 0, change: None, origin },
+            );
         }
     }
 }
@@ -213,10 +238,10 @@ fn spread_changes(
         .collect();
     let databases = *engine.databases();
     let mut flushed = Databases::NONE;
-    engine.take_changes(now, links, |shown| match shown {
+    engine.take_changes(now, links, |shown, origin| match shown {
         ShardChange::Record { key, author, change, .. } => {
             let key = Key { database: databases.shown(key.database), ..key };
-            let changed = ChangedKey { key, author, change };
+            let changed = ChangedKey { key, author, change, origin };
             cores.iter().for_each(|core| mesh.notify_change(*core, &changed));
         }
         ShardChange::Unknown => cores.iter().for_each(|core| mesh.notify_all_changed(*core)),
@@ -258,7 +283,12 @@ mod tests {
         for number in 1..=EARLY_MAX as u64 + 1 {
             assert!(changes.lists.is_empty(), "list 0 is missing");
             let mut keys = ChangedKeys::default();
-            keys.push(&ChangedKey { key: Key::from(b"key"), author: 0, change: None });
+            keys.push(&ChangedKey {
+                key: Key::from(b"key"),
+                author: 0,
+                change: None,
+                origin: ChangeOrigin::Own,
+            });
             keys.set_number(number);
             changes.take_changed_keys(&node.engines[0], keys);
         }

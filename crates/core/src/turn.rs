@@ -19,7 +19,7 @@ use crate::node::SharedNode;
 use crate::node_commands::acl::audit_denials;
 use crate::node_commands::sentinel::SentinelEvents;
 use crate::outbound::{Neighbours, Outbound};
-use crate::pubsub::{Publications, record_interests};
+use crate::pubsub::{Publications, record_interests, release_publishers};
 use crate::sending::Sending;
 use crate::tracking::redirects::take_redirected;
 use crate::tracking::{KeyChanges, notify_flush, track_other_nodes};
@@ -314,8 +314,12 @@ impl Core {
                 &mut cluster.links,
                 &mut self.mesh,
             );
-            let cx = self.core.context();
+            let cx = &mut self.core.context();
             track_other_nodes(cx.engine, cx.now, &mut self.mesh, &mut cluster.links);
+            if self.key_changes.take_remote_events(cx) {
+                release_publishers(cx);
+                more = true;
+            }
             self.core.end_part(StallCause::Cluster);
         }
         more |= self.maintain();

@@ -89,10 +89,11 @@ impl Engine {
                 waits = has_hash_tag(channel) && coordinator.holds_messages(now)
                     || coordinator.would_drop(channel, message.len(), turn.effects);
             });
-            if let Some(part) = self.storage.cluster.as_mut().filter(|_| waits) {
-                part.held_publishers.insert(outbox.requester(0).connection);
-                return Some(Stop::HeldBack);
+            if waits {
+                return self.hold_for_links(outbox);
             }
+        } else if self.awaits_event_sources(session, command, now, outbox) {
+            return self.hold_for_links(outbox);
         } else if self.router.message_order.has_pending() && !session.pipeline.is_empty() {
             // The connection's own messages precede a change of its subscriptions.
             return Some(Stop::HeldBack);
@@ -105,8 +106,37 @@ impl Engine {
         Some(if waits { Stop::HeldBack } else { Stop::QuantumUsed })
     }
 
-    /// Takes the connections that wait to publish. The caller must feed them again when a link has
-    /// capacity or closes.
+    /// Whether `command` is the core's first subscription to keyspace notifications, and other nodes have yet to
+    /// learn of it.
+    fn awaits_event_sources(
+        &mut self,
+        session: &Session,
+        command: ChannelCommand<'_>,
+        now: Instant,
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        let mut waits = false;
+        if let ChannelCommand::Subscribe(kind, name) = command
+            && !session.is_per_node
+            && session.port_role() != PortRole::Sentinel
+            && !self.pubsub.has_cluster_listeners()
+            && self.pubsub.hears_of_keys(kind, name)
+        {
+            self.storage.coordinate(now, outbox, |coordinator, turn| {
+                waits = coordinator.begin_listening(now, turn.effects);
+            });
+        }
+        waits
+    }
+
+    fn hold_for_links(&mut self, outbox: &mut impl Outbox) -> Option<Stop<'static>> {
+        let part = self.storage.cluster.as_mut()?;
+        part.held_publishers.insert(outbox.requester(0).connection);
+        Some(Stop::HeldBack)
+    }
+
+    /// Takes the connections that wait to publish or subscribe. The caller must feed them again when a link has
+    /// capacity or closes, and when there are [news](Self::take_remote_events).
     pub fn take_held_publishers(&mut self) -> BTreeSet<u32> {
         self.storage
             .cluster

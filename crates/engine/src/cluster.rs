@@ -22,9 +22,11 @@ use ringlane_cluster_types::link::{Peer, PeerBuffer};
 use ringlane_cluster_types::mode::Mode;
 use ringlane_cluster_types::record::RetentionTimes;
 use ringlane_cluster_types::version::Version;
-use ringlane_coordinator::{AckCount, ClientRef, Coordinator, Effects, NotStored, Turn};
+use ringlane_coordinator::{
+    AckCount, ClientRef, Coordinator, Effects, NotStored, RemoteEvent, Turn,
+};
 use ringlane_ring::Point;
-use ringlane_shard::{Shard, ShardChange};
+use ringlane_shard::Shard;
 use ringlane_types::call::Arguments;
 use ringlane_types::channel::Publication;
 use ringlane_types::codec;
@@ -33,6 +35,7 @@ use ringlane_types::program::{Program, ProgramCall};
 use ringlane_types::request::{Consistency, Request, Response};
 use ringlane_types::time::Instant;
 
+pub(crate) mod changes;
 pub mod records;
 
 /// Capacity that the response buffer may retain between uses.
@@ -155,6 +158,7 @@ struct Replies {
     publications: Vec<(Publication, Option<PeerTicket>)>,
     queries: Vec<QueryEvent>,
     invalidated: Invalidated,
+    remote_events: Option<changes::RemoteEvents>,
     wait_notes: Vec<WaitNote>,
     /// Encoded reports of sidecars that other nodes have passed on.
     reports: Vec<(KeyBuf, Vec<u8>)>,
@@ -245,6 +249,10 @@ impl<L: PeerOutbox + ?Sized> Effects for TurnEffects<'_, L> {
 
     fn invalidate(&mut self, key: Option<Key<'_>>) {
         self.replies.invalidated.add(key);
+    }
+
+    fn notify_event(&mut self, event: RemoteEvent<'_>) {
+        self.replies.remote_events.get_or_insert_default().add(event);
     }
 
     fn record_wait(&mut self, note: WaitNote) {
@@ -526,49 +534,6 @@ impl Engine {
     pub fn take_wait_notes(&mut self) -> Vec<WaitNote> {
         let cluster_part = self.storage.cluster.as_mut();
         cluster_part.map_or_else(Vec::new, |part| std::mem::take(&mut part.replies.wait_notes))
-    }
-
-    /// Takes the keys that have changed on other nodes, for the tracking clients of all cores.
-    #[inline]
-    pub fn take_invalidated(&mut self) -> Option<Invalidated> {
-        let invalidated = &mut self.storage.cluster.as_mut()?.replies.invalidated;
-        (!invalidated.is_empty()).then(|| std::mem::take(invalidated))
-    }
-
-    /// Asks other nodes to report their changes, as long as clients of this core use client-side
-    /// caching.
-    #[inline]
-    pub fn ask_for_changes(&mut self, now: Instant, links: &mut impl PeerOutbox) {
-        if self.pubsub.trackers() > 0 {
-            self.storage.coordinate(now, links, |coordinator, turn| {
-                coordinator.ask_for_changes(now, turn.effects);
-            });
-        }
-    }
-
-    /// Visits the shard's changes since the last call, and reports them to the nodes that have
-    /// asked for them.
-    pub fn take_changes(
-        &mut self,
-        now: Instant,
-        mut links: Option<&mut impl PeerOutbox>,
-        mut visit: impl FnMut(ShardChange<'_>),
-    ) {
-        self.storage.shard.take_changes(now, |change| {
-            if let Some((part, links)) = self.storage.cluster.as_mut().zip(links.as_deref_mut()) {
-                let key = match change {
-                    ShardChange::Record { key, .. } => Some(key),
-                    ShardChange::Flush { .. } | ShardChange::Unknown => None,
-                };
-                let effects = &mut TurnEffects {
-                    links,
-                    replies: &mut part.replies,
-                    programs: &part.programs,
-                };
-                part.coordinator.notify_change(key, now, effects);
-            }
-            visit(change);
-        });
     }
 
     /// Returns the kinds of records that replication could not store, at most every 30 s.

@@ -72,6 +72,7 @@ use admission::Admission;
 pub use admission::{Denials, Denied, Leadership, LoadingState, Quorums, ReplicaDemand};
 pub use blocked_clients::{BlockedClients, PLACE_BYTES, RENEW_EVERY, Stock};
 pub use channels::MESSAGES_PER_REQUEST;
+pub use cluster::changes::RemoteEvents;
 pub use cluster::{AckCountRequester, QueryEvent};
 pub use config::EngineConfig;
 pub use defer::Awaited;

@@ -16,13 +16,26 @@ pub struct ChangedKey<'k> {
     pub author: u64,
     /// The event to report to clients, if any.
     pub change: Option<KeyChange>,
+    /// Where it comes from.
+    pub origin: ChangeOrigin,
+}
+
+/// Which node of a cluster answers for the event of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeOrigin {
+    /// This one, as it does for all changes without a cluster.
+    Own,
+    /// Another one, and this node's replica has changed too.
+    Replicated,
+    /// Another one, which has sent the event.
+    Remote,
 }
 
 /// A list of changed keys, or the fact that all keys may have changed.
 #[derive(Debug, Default)]
 pub struct ChangedKeys {
     /// Each key follows a header: its length (2 bytes), the client that changed it (8), its
-    /// database (1) and the change (2).
+    /// database (1), its origin (1) and the change (2).
     keys: Vec<u8>,
     /// The offset of the next key to return.
     at: usize,
@@ -39,7 +52,7 @@ impl ChangedKeys {
 
     /// Adds a key. If the buffer is full, all keys count as changed.
     pub fn push(&mut self, changed: &ChangedKey<'_>) {
-        let ChangedKey { key, author, change } = changed;
+        let ChangedKey { key, author, change, origin } = changed;
         if self.are_all {
             return;
         }
@@ -49,7 +62,7 @@ impl ChangedKeys {
         let length = u16::try_from(key.len()).expect("a key is below 64 KiB");
         self.keys.extend_from_slice(&length.to_le_bytes());
         self.keys.extend_from_slice(&author.to_le_bytes());
-        self.keys.push(key.database.number());
+        self.keys.extend_from_slice(&[key.database.number(), *origin as u8]);
         self.keys.extend_from_slice(&change.map_or([0; 2], KeyChange::to_bytes));
         self.keys.extend_from_slice(key.bytes);
     }
@@ -88,13 +101,15 @@ impl ChangedKeys {
     pub fn next_key(&mut self) -> Option<ChangedKey<'_>> {
         let (length, rest) = self.keys[self.at..].split_first_chunk()?;
         let (author, rest) = rest.split_first_chunk()?;
-        let ([database, change @ ..], rest) = rest.split_first_chunk::<3>()?;
+        let ([database, origin, change @ ..], rest) = rest.split_first_chunk::<4>()?;
         let bytes = &rest[..u16::from_le_bytes(*length) as usize];
-        self.at += length.len() + author.len() + 1 + change.len() + bytes.len();
+        self.at += length.len() + author.len() + 2 + change.len() + bytes.len();
         Some(ChangedKey {
             key: Key { database: Database::from_bits(*database), bytes },
             author: u64::from_le_bytes(*author),
             change: KeyChange::from_bytes(*change),
+            origin: [ChangeOrigin::Own, ChangeOrigin::Replicated, ChangeOrigin::Remote]
+                [*origin as usize],
         })
     }
 }
@@ -112,6 +127,7 @@ mod tests {
             key: Key { database: Database::from_bits(7), bytes },
             author,
             change: (author > 0).then_some(KeyChange::only(KeyEvent::Evicted)),
+            origin: if author > 1 { ChangeOrigin::Remote } else { ChangeOrigin::Own },
         };
         keys.push(&changed(b"a", 0));
         keys.push(&changed(b"", 9));

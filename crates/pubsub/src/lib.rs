@@ -34,7 +34,7 @@ mod table;
 mod tests;
 mod tracking;
 
-pub use changed_keys::{ChangedKey, ChangedKeys};
+pub use changed_keys::{ChangeOrigin, ChangedKey, ChangedKeys};
 pub use frame::{invalidated_key, is_invalidation};
 pub use interest::{
     BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT, slot_of,
@@ -132,6 +132,8 @@ pub struct PubSub {
     tracked: Table,
     /// The number of subscribers that have tracking enabled.
     trackers: usize,
+    /// The number of subscribers that expect the keyspace notifications of all nodes.
+    cluster_listeners: usize,
     /// Invalidations that are redirected to other connections.
     redirects: Redirects,
     /// A channel that reports changed keys, in addition to Redis' keyspace channels.
@@ -184,6 +186,14 @@ pub enum Audience {
     All,
     /// The subscribers that are not [per node](PubSub::set_per_node).
     ExceptPerNode,
+    /// Those that are.
+    PerNode,
+}
+
+impl Audience {
+    fn includes(self, subscriber: &Subscriber) -> bool {
+        self == Self::All || subscriber.is_per_node == (self == Self::PerNode)
+    }
 }
 
 /// The bytes that are freed when a message leaves a queue.
@@ -213,6 +223,7 @@ impl PubSub {
             has_sentinel_subscription: false,
             tracked: Table::private(),
             trackers: 0,
+            cluster_listeners: 0,
             redirects: Redirects::default(),
             change_channel: None,
             subscribers: Slab::new(),
@@ -325,7 +336,10 @@ impl PubSub {
 
     /// Marks a subscriber as a client of Redis' cluster mode, which subscribes at every node.
     pub fn set_per_node(&mut self, id: SubscriberId, is_per_node: bool) {
-        self.subscribers[id.slot() as usize].is_per_node = is_per_node;
+        let subscriber = &mut self.subscribers[id.slot() as usize];
+        if !subscriber.hears_of_keys {
+            subscriber.is_per_node = is_per_node;
+        }
     }
 
     /// Like [`PubSub::publish`], for some of the subscribers.
@@ -373,9 +387,9 @@ impl PubSub {
 
     /// Queues a message for the subscribers of a channel or pattern. Returns their number.
     fn queue_for_all(&mut self, audience: Audience, channel: u32, frame: &Arc<[u8]>) -> u32 {
-        if audience == Audience::ExceptPerNode {
+        if audience != Audience::All {
             let mut subscribers = self.table.subscribers(channel).to_vec();
-            subscribers.retain(|id| !self.subscribers[*id as usize].is_per_node);
+            subscribers.retain(|id| audience.includes(&self.subscribers[*id as usize]));
             return self.queue(&subscribers, frame);
         }
         let subscribers = mem::take(self.table.subscribers_mut(channel));

@@ -1,7 +1,7 @@
 //! Tracks keyspace-notification subscribers, so that no events are built when there are none.
 
 use crate::interest::LISTENERS_SLOT;
-use crate::{PubSub, SubscriberId};
+use crate::{Audience, PubSub, SubscriberId};
 use ringlane_types::channel::ChannelKind;
 
 /// The prefix of Redis' keyspace notification channels.
@@ -13,9 +13,15 @@ impl PubSub {
         self.change_channel = name.map(|name| name.as_bytes().into());
     }
 
-    /// Marks a subscriber as a listener if this subscription may match keyspace notifications.
-    pub(crate) fn record_listener(&mut self, id: SubscriberId, kind: ChannelKind, name: &[u8]) {
-        let hears = match kind {
+    /// Whether any subscriber expects the keyspace notifications of all nodes.
+    #[inline]
+    pub fn has_cluster_listeners(&self) -> bool {
+        self.cluster_listeners > 0
+    }
+
+    /// Whether this subscription may match keyspace notifications.
+    pub fn hears_of_keys(&self, kind: ChannelKind, name: &[u8]) -> bool {
+        match kind {
             ChannelKind::Channel => {
                 name.starts_with(KEY_CHANNELS) || self.change_channel.as_deref() == Some(name)
             }
@@ -27,10 +33,16 @@ impl PubSub {
                     || self.change_channel.as_deref().is_some_and(|own| own.starts_with(plain))
             }
             ChannelKind::Shard => false,
-        };
+        }
+    }
+
+    /// Marks a subscriber as a listener if this subscription makes it one.
+    pub(crate) fn record_listener(&mut self, id: SubscriberId, kind: ChannelKind, name: &[u8]) {
+        let hears = self.hears_of_keys(kind, name);
         let subscriber = &mut self.subscribers[id.slot() as usize];
         if hears && !subscriber.hears_of_keys {
             subscriber.hears_of_keys = true;
+            self.cluster_listeners += usize::from(!subscriber.is_per_node);
             self.table.interest.gain(LISTENERS_SLOT);
         }
     }
@@ -39,19 +51,21 @@ impl PubSub {
     pub(crate) fn end_listening(&mut self, id: SubscriberId) {
         let subscriber = &mut self.subscribers[id.slot() as usize];
         if std::mem::take(&mut subscriber.hears_of_keys) {
+            self.cluster_listeners -= usize::from(!subscriber.is_per_node);
             self.table.interest.lose(LISTENERS_SLOT);
         }
     }
 
-    /// Disconnects all subscribers that may receive keyspace notifications, because some were lost.
-    /// The clients can then read the keys again.
+    /// Disconnects those of the `audience` that may receive keyspace notifications, because some were lost.
+    /// The clients can then read the keys again. Returns their number.
     #[cold]
-    pub fn end_listeners(&mut self) {
+    pub fn end_listeners(&mut self, audience: Audience) -> usize {
         let hears = |(id, it): (usize, &crate::Subscriber)| {
-            (it.hears_of_keys && !it.is_gone).then_some(id as u32)
+            (it.hears_of_keys && !it.is_gone && audience.includes(it)).then_some(id as u32)
         };
         let listeners: Vec<u32> = self.subscribers.iter().filter_map(hears).collect();
-        listeners.into_iter().for_each(|id| self.end(id));
+        listeners.iter().for_each(|id| self.end(*id));
+        listeners.len()
     }
 }
 
@@ -82,7 +96,7 @@ mod tests {
             pubsub.subscribe(id, kind, name.as_bytes()).expect("room");
             let slots: Vec<_> = std::iter::from_fn(|| pubsub.next_change()).collect();
             assert_eq!(slots.contains(&(LISTENERS_SLOT, true)), hears, "{name}");
-            pubsub.end_listeners();
+            pubsub.end_listeners(Audience::All);
             assert_eq!(pubsub.next_ended().is_some(), hears, "{name}");
             pubsub.leave(id);
             let slots: Vec<_> = std::iter::from_fn(|| pubsub.next_change()).collect();

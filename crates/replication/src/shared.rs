@@ -209,8 +209,6 @@ pub enum Order {
     DropMetadata,
     /// A replica copies keys that it has had. Its keyspace notifications may have announced lost writes, or miss some.
     DoubtEvents,
-    /// A replica has copied a group, and has sent no notifications for it meanwhile.
-    CopyEnded,
     /// An instruction about a group that this node leads.
     Lead(GroupKey, LeaderOrder),
     /// With several groups, stale reads may use the keys of these.

@@ -59,7 +59,7 @@ fn a_leader_that_was_replaced_during_a_pause_lists_no_old_keys() {
 }
 
 #[test]
-fn only_the_node_that_takes_an_announced_write_back_disconnects_its_subscribers() {
+fn subscribers_are_disconnected_if_an_announced_write_may_be_taken_back() {
     let mut cluster = form();
     let mut subscribers = [0, 1].map(|node| cluster.send(node, &["SUBSCRIBE __keyevent@0__:del"]));
     cluster.simulation.pass(SECOND / 10);
@@ -72,11 +72,11 @@ fn only_the_node_that_takes_an_announced_write_back_disconnects_its_subscribers(
     assert_eq!(counts(&cluster), [Some(2), Some(1)]);
     cluster.settle();
     assert_eq!(cluster.call(0, "EXISTS key"), Number(1));
-    assert_eq!(counts(&cluster), [None, Some(0)]);
+    assert_eq!(counts(&cluster), [None, None]);
 }
 
 #[test]
-fn a_node_that_has_copied_its_keys_disconnects_the_subscribers_that_have_missed_events() {
+fn the_subscribers_of_a_node_that_copies_its_keys_miss_no_event() {
     let mut shape = Cluster::shape(3, 1);
     shape.config.notifications.keyspace_events = "EA".parse().unwrap();
     shape.config.cluster.as_mut().unwrap().rebalance_bytes_per_second = 1 << 20;
@@ -89,7 +89,6 @@ fn a_node_that_has_copied_its_keys_disconnects_the_subscribers_that_have_missed_
     cluster.expect_all(0, "DEL #", 1);
     cluster.settle();
     let mut count = |at: usize| subscribers[at].receive(&cluster.simulation).map(|it| it.len());
-    // The first call returns what has arrived before the end of the connection.
-    assert_eq!(count(0), Some(1 + super::cases::KEYS));
-    assert_eq!(count(1).and_then(|_| count(1)), None);
+    assert_eq!([0, 1].map(&mut count), [Some(1 + super::cases::KEYS); 2]);
+    assert_eq!([0, 1].map(count), [Some(0); 2]);
 }

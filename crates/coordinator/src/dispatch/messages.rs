@@ -6,8 +6,8 @@ use crate::quorum::replica::{reply_read, reply_write};
 use crate::records::Records;
 use crate::{Coordinator, Effects, PeerTicket, Turn};
 use ringlane_cluster::message::{
-    CollectionMessage, IntentMessage, Message, NodeMessage, ReadOutcome, TransactionMessage,
-    WaitNote,
+    CollectionMessage, IntentMessage, KeyEventMessage, Message, NodeMessage, ReadOutcome,
+    TransactionMessage, WaitNote,
 };
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::link::Peer;
@@ -139,6 +139,9 @@ impl Coordinator {
         message: &NodeMessage<'_>,
         turn: &mut Turn<'_, S, O>,
     ) {
+        if let Some(message) = KeyEventMessage::of(message) {
+            return self.on_key_event_message(from, message, turn.now, turn.effects);
+        }
         let is_leased = self.read_cache.delay_transfer(None, turn.now);
         if let NodeMessage::Pull { cursor: 0, .. } = message {
             self.replica.send_promise_floor(from, &self.topology, turn.effects);

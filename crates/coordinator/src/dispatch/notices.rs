@@ -203,6 +203,7 @@ impl Coordinator {
         match event {
             LinkEvent::Up { peer, facts } => {
                 let meeting = self.topology.meet(peer.node, facts);
+                self.key_events.on_link_up(peer.node, meeting == Meeting::Restarted);
                 self.partings.link_up(peer.node, meeting == Meeting::Known);
                 if meeting == Meeting::Restarted {
                     self.scheduler
@@ -217,7 +218,9 @@ impl Coordinator {
             }
             LinkEvent::Down { peer, boot } => {
                 let Some(left) = self.topology.link_down(peer.node, boot) else { return };
-                if !self.topology.is_outsider(peer.node) {
+                let has_left = self.topology.is_outsider(peer.node);
+                self.key_events.on_link_down(peer, has_left, turn.effects);
+                if !has_left {
                     self.partings.link_down(peer.node);
                 }
                 self.scheduler.on_links_gone(|linked| linked == peer, &mut self.operations);
@@ -267,6 +270,7 @@ impl Coordinator {
         }
         self.timers.bring_forward(Timer::Barriers, turn.now);
         self.queries = former.queries;
+        self.key_events = former.key_events;
         self.publishing = former.publishing;
         self.provisional = former.provisional;
         self.timers.bring_forward(Timer::Provisional, turn.now);
@@ -304,10 +308,10 @@ impl Coordinator {
         self.restore_intents(parts, turn.store);
     }
 
-    /// Whether [`Coordinator::notify_change`] has any node to notify, or a migration.
+    /// Whether another node or a migration needs to know of this core's changes.
     #[inline]
     pub fn has_trackers(&self) -> bool {
-        self.read_cache.has_trackers() || self.is_migrating()
+        self.read_cache.has_trackers() || self.key_events.has_listeners() || self.is_migrating()
     }
 
     /// Notifies the tracking nodes that `key` has changed here. `None` means that any key may have.

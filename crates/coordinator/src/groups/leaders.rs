@@ -81,12 +81,6 @@ impl Coordinator {
         leader.is_some_and(|(node, _)| node == self.topology.me)
     }
 
-    /// Whether the cluster is so small that each member has a replica of all keys.
-    pub fn holds_every_key(&self) -> bool {
-        let replicas = usize::from(self.settings.quorums().replicas());
-        self.view().is_some_and(|view| view.roster().members().len() <= replicas)
-    }
-
     /// Whether `key` belongs to a group that this core does not serve, and so changes only by its log.
     pub fn follows(&self, key: Key<'_>) -> bool {
         self.mode().routes_by_group()

@@ -76,12 +76,6 @@ fn requester_of(task: &Task) -> ClientRef {
 }
 
 impl Coordinator {
-    /// Sets whether subscribers expect an event for each write, which rules out batches.
-    #[inline]
-    pub fn set_reports_events(&mut self, reports_events: bool) {
-        self.clients.batches().is_disabled = reports_events;
-    }
-
     /// Whether a client's request of `bytes` may join a batch.
     #[inline]
     pub(crate) fn is_batchable(

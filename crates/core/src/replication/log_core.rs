@@ -131,11 +131,8 @@ impl LogCore {
     ) {
         match order {
             // In a store, only that node has subscribers.
-            Order::DoubtEvents | Order::CopyEnded if self.single().is_some() => {}
-            // Otherwise clients subscribe on all nodes, and have heard from the other replicas.
-            Order::CopyEnded if !cx.engine.coordinator().is_some_and(|it| it.holds_every_key()) => {
-            }
-            Order::DoubtEvents | Order::CopyEnded => cx.engine.shard_mut().record_unknown_changes(),
+            Order::DoubtEvents if self.single().is_some() => {}
+            Order::DoubtEvents => cx.engine.shard_mut().record_unknown_changes(),
             Order::ReviewMemory => review_memory(cx.engine, cx.node, &cx.node.settings()),
             Order::Apply { group, records, is_copying } => {
                 self.instruct(cx.engine, cores.shared);

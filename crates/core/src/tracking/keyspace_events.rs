@@ -2,7 +2,6 @@
 //! key change on the channel that `--change-channel` names.
 
 use ringlane_metrics::stats::slot_map::SlotMap;
-use ringlane_pubsub::Audience;
 use ringlane_ring::slot_of;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use base64ct::{Base64, Encoding};
 use crate::node::SharedNode;
 use ringlane_config::notifications::Notifications;
 use ringlane_coordinator::Coordinator;
-use ringlane_pubsub::PubSub;
+use ringlane_pubsub::{Audience, ChangeOrigin, PubSub};
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::key_event::{KeyChange, KeyEvent, KeyspaceEvents};
@@ -37,14 +36,27 @@ impl<'s> Announcer<'s> {
         }
     }
 
-    /// Who hears of a change of `key`. Every replica reports it, and a Redis Cluster client subscribes at all of them.
-    pub(super) fn audience(&self, key: Key<'_>, coordinator: Option<&Coordinator>) -> Audience {
+    /// Who hears of a change of `key`. A Redis Cluster client subscribes at all nodes, and gets from each the changes
+    /// of its own slots. Any other client gets each change from its source.
+    pub(super) fn audience(
+        &self,
+        key: Key<'_>,
+        origin: ChangeOrigin,
+        coordinator: Option<&Coordinator>,
+    ) -> Option<Audience> {
         let is_own = self.slots.as_ref().is_none_or(|slots| match coordinator {
             // The slot's owner sees no changes while it copies the group.
             Some(coordinator) if coordinator.mode().routes_by_group() => coordinator.leads(key),
             _ => slots.is_own(slot_of(key.bytes)),
         });
-        if is_own { Audience::All } else { Audience::ExceptPerNode }
+        let is_heard_elsewhere = origin == ChangeOrigin::Replicated
+            && !coordinator.is_some_and(Coordinator::lacks_event_sources);
+        match (is_own && origin != ChangeOrigin::Remote, is_heard_elsewhere) {
+            (true, false) => Some(Audience::All),
+            (true, true) => Some(Audience::PerNode),
+            (false, false) => Some(Audience::ExceptPerNode),
+            (false, true) => None,
+        }
     }
 
     /// Publishes a change to this core's subscribers. Returns the cost in requests.

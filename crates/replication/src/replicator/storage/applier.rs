@@ -295,10 +295,7 @@ impl Applier {
         if let Change::Remove(keys) = change {
             self.awaited_keys = keys_of(keys).map(KeyBuf::from).collect();
         }
-        if self.is_copying && progress.data.is_some() {
-            self.is_copying = false;
-            self.orders.push((REPLICATOR_CORE, Order::CopyEnded));
-        }
+        self.is_copying &= progress.data.is_none();
         Ok(())
     }
 

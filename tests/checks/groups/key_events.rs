@@ -1,0 +1,109 @@
+//! On the plain port of any node, a subscriber hears each keyspace event of the cluster once, or is disconnected.
+
+use ringlane_config::ClusterConfig;
+use ringlane_protocol::resp::RedisReply;
+use ringlane_simulation::{Connection, Fault, Shape};
+
+use super::cluster::{Cluster, SECOND};
+use crate::commands::words;
+
+const KEYS: usize = 40;
+const ROUTER: usize = 4;
+
+/// A cache with one copy, one with two, and a sharded store. Each has four nodes and a router.
+fn clusters() -> impl Iterator<Item = Cluster> {
+    let cache = |copies| {
+        let mut shape = Shape::new(4, 2);
+        shape.config.cluster.as_mut().unwrap().replication =
+            ClusterConfig::replication(copies, 1, 1).unwrap();
+        shape
+    };
+    [cache(1), cache(2), Cluster::shape(4, 2)].into_iter().map(|shape| {
+        let mut cluster = Cluster::form(1, Shape { routers: 1, ..shape });
+        // The former owners of a range still get its writes for a while.
+        cluster.simulation.pass(10 * SECOND);
+        cluster
+    })
+}
+
+/// Turns the events on at one node, and subscribes there.
+fn subscribe(cluster: &mut Cluster, node: usize) -> Connection {
+    let mut subscriber = Connection::open(&mut cluster.simulation, node, 1).unwrap();
+    for command in ["CONFIG SET notify-keyspace-events KA", "PSUBSCRIBE __keyspace@0__:*"] {
+        subscriber.call(&mut cluster.simulation, &[words(command)]).unwrap();
+    }
+    subscriber
+}
+
+/// The events of each key, in the order of their arrival; `None` if the subscriber has been disconnected.
+fn heard(cluster: &mut Cluster, subscriber: &mut Connection) -> Option<Vec<String>> {
+    cluster.simulation.pass(SECOND);
+    let mut events = vec![String::new(); KEYS];
+    for message in subscriber.receive(&cluster.simulation)? {
+        let RedisReply::List(parts) = message else { panic!("{message:?}") };
+        let [.., RedisReply::Bytes(channel), RedisReply::Bytes(event)] = &parts[..] else {
+            panic!("{parts:?}")
+        };
+        let key: usize = str::from_utf8(&channel[15..]).unwrap().parse().unwrap();
+        events[key] += &format!("{} ", event.escape_ascii());
+    }
+    subscriber.receive(&cluster.simulation).map(|_| events)
+}
+
+fn for_each_key(cluster: &mut Cluster, node: usize, command: &str) {
+    cluster.call_all(node, (0..KEYS).map(|key| command.replace('#', &key.to_string())));
+    cluster.simulation.pass(SECOND / 100);
+}
+
+#[test]
+fn each_event_arrives_once_under_the_name_of_its_command() {
+    for mut cluster in clusters() {
+        let mut subscribers = [0, ROUTER].map(|node| subscribe(&mut cluster, node));
+        let commands = ["HSET # field 1", "DEL #", "INCR #", "SET # x", "PEXPIRE # 100"];
+        for (node, command) in commands.into_iter().enumerate() {
+            for_each_key(&mut cluster, node, command);
+        }
+        cluster.simulation.pass(SECOND);
+        let expected = vec!["hset del incrby set expire expired ".to_owned(); KEYS];
+        for subscriber in &mut subscribers {
+            assert_eq!(heard(&mut cluster, subscriber).as_ref(), Some(&expected));
+        }
+    }
+}
+
+#[test]
+fn a_subscriber_hears_the_keys_of_a_node_that_joins_and_stays_when_one_leaves() {
+    for mut cluster in clusters() {
+        let mut subscriber = subscribe(&mut cluster, 0);
+        let new = cluster.simulation.grow();
+        cluster.settle();
+        for_each_key(&mut cluster, new, "RPUSH # x");
+        assert!(cluster.simulation.leave(1));
+        cluster.settle();
+        for_each_key(&mut cluster, new, "DEL #");
+        assert_eq!(heard(&mut cluster, &mut subscriber), Some(vec!["rpush del ".to_owned(); KEYS]));
+    }
+}
+
+#[test]
+fn a_subscriber_that_may_have_missed_events_is_disconnected() {
+    for fault in [Fault::Reset, Fault::Crash, Fault::Cut(0)] {
+        for mut cluster in clusters().step_by(2) {
+            let mut subscriber = subscribe(&mut cluster, 0);
+            assert!(cluster.simulation.inject(fault, 1, 20 * SECOND));
+            cluster.simulation.pass(15 * SECOND);
+            assert_eq!(heard(&mut cluster, &mut subscriber), None, "{fault:?}");
+        }
+    }
+}
+
+#[test]
+fn events_that_exceed_the_queue_of_a_link_disconnect_the_subscriber() {
+    let mut cluster = clusters().next().unwrap();
+    let mut subscriber = subscribe(&mut cluster, ROUTER);
+    assert!(cluster.simulation.inject(Fault::Pause, ROUTER, SECOND / 2));
+    let padding = "0".repeat(60_000);
+    cluster.call_all(0, (0..400).map(|_| format!("INCR {padding}")));
+    cluster.simulation.pass(2 * SECOND);
+    assert_eq!(heard(&mut cluster, &mut subscriber), None);
+}
