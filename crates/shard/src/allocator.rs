@@ -123,6 +123,10 @@ impl Allocator {
         now: Instant,
         keys: &mut Keyspace<'_>,
     ) -> Option<(ItemRef, u32)> {
+        if shape.chunk_bytes() > keys.items.slab().chunk_bytes_max() {
+            // The key alone exceeds the chunks of a small shard.
+            return None;
+        }
         let class = keys.items.slab().class_for(shape.chunk_bytes());
         let mut spans = Vec::new();
         let complete = self.fill_up(&mut spans, shape.value_bytes, now, keys);

@@ -152,6 +152,16 @@ fn what_copies_a_long_value_counts_as_work() {
 }
 
 #[test]
+fn a_key_command_with_a_key_longer_than_a_chunk_stores_nothing() {
+    use ringlane_types::call::{Arguments, Call, KeyCommand};
+    let mut bench = Bench::new();
+    let key = "k".repeat(bench.shard.items.slab().chunk_bytes_max());
+    let call = Call::new(KeyCommand::SetRange, Arguments(b"$1\r\n0\r\n$1\r\nx\r\n"));
+    bench.run(&key, Operation::Call(call));
+    assert_eq!(bench.get(&key), None);
+}
+
+#[test]
 fn a_number_is_as_long_as_its_digits() {
     let mut bench = Bench::new();
     bench.set("k", "10");
