@@ -61,6 +61,8 @@ pub struct Mapping {
     pub discards_flags: bool,
     /// How long a loaded row is cached; zero means forever.
     pub ttl: Duration,
+    /// The same for a row that a client has written, if the file sets either.
+    pub write_ttl: Option<Duration>,
     /// Whether changes by other programs invalidate the keys.
     invalidates: bool,
     pub rows: Rows,
@@ -138,6 +140,7 @@ struct Section {
     #[serde(default)]
     discard_flags: bool,
     ttl: Option<String>,
+    write_ttl: Option<String>,
 }
 
 impl Config {
@@ -268,7 +271,8 @@ impl Section {
             || self.key_type.is_some()
             || self.value_type.is_some();
         let column = |name: Option<String>, usual| Name::simple(name.as_deref().unwrap_or(usual));
-        let has_options = has_columns || self.version.is_some() || self.discard_flags;
+        let has_options =
+            has_columns || self.version.is_some() || self.discard_flags || self.write_ttl.is_some();
         let rows = match (self.table, self.store, self.delete, self.load) {
             (None, None, None, None) if self.follow.is_some() && !has_options => {
                 Rows::Followed(Name::qualified(self.follow.as_deref().unwrap_or_default())?)
@@ -291,7 +295,10 @@ impl Section {
             }
         };
         let ttls = Duration::ZERO..=Duration::from_secs(10 * 31_557_600);
-        let ttl = duration("ttl", self.ttl.as_deref(), "1h", ttls)?;
+        let ttl = duration("ttl", self.ttl.as_deref(), "1h", ttls.clone())?;
+        let write_ttl = self.write_ttl.or(self.ttl);
+        let write_ttl =
+            write_ttl.map(|it| duration("write-ttl", Some(&it), "", ttls)).transpose()?;
         let invalidates = self.invalidate || self.follow.is_some();
         if invalidates && !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) {
             return Err(format!("a prefix must have 1 to {PREFIX_BYTES_MAX} bytes"));
@@ -301,6 +308,7 @@ impl Section {
             strips_prefix: self.strip_prefix,
             discards_flags: self.discard_flags,
             ttl,
+            write_ttl,
             invalidates,
             rows,
         })
@@ -386,6 +394,7 @@ mod tests {
         let config = parse(&format!("{DATABASE}{PREFIX}")).unwrap();
         assert_eq!((config.batch_size, config.interval.as_millis()), (1000, 100));
         assert_eq!(config.mappings[0].ttl.as_secs(), 3600);
+        assert_eq!(config.mappings[0].write_ttl, None);
         assert_eq!(config.cache.addresses, ["127.0.0.1:11211"]);
         assert_eq!(config.constraint_wait.as_secs(), 60);
     }

@@ -146,7 +146,7 @@ impl Lane {
                     if record.action != Action::Load {
                         self.locked_behind.remove(&record.key);
                     }
-                    link.report(&record, outcome, self.shared.config.mappings[record.mapping].ttl);
+                    link.report(&record, outcome, &self.shared.config.mappings[record.mapping]);
                 }
                 _ = recoveries.changed() => self.schedule.recovered(),
                 _ = stop.changed() => {}
@@ -249,7 +249,7 @@ impl Lane {
                     (record, outcome)
                 });
             }
-            link.report(&record, outcome, self.shared.config.mappings[record.mapping].ttl);
+            link.report(&record, outcome, &self.shared.config.mappings[record.mapping]);
             if job != Job::Batch {
                 self.in_progress.remove(&(record.key, record.version));
             }

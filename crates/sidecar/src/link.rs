@@ -20,6 +20,7 @@ use ringlane_types::backing::{RowState, WriteMode, row_digest};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
+use crate::config::Mapping;
 use crate::failure::{Failure, Kind};
 use crate::retry::warn_rarely;
 use crate::work::{Outcome, Record, printable};
@@ -145,8 +146,10 @@ impl Link {
         frame.encode(self.transport.requests());
     }
 
-    /// Queues the report of a record's outcome. A loaded or written row is cached for `ttl`.
-    pub fn report(&mut self, record: &Record, outcome: Outcome, ttl: Duration) {
+    /// Queues the report of a record's outcome. Its `mapping` says how long a loaded or written row is cached.
+    pub fn report(&mut self, record: &Record, outcome: Outcome, mapping: &Mapping) {
+        let is_written = matches!(outcome, Outcome::Written { .. });
+        let ttl = mapping.write_ttl.filter(|_| is_written).unwrap_or(mapping.ttl);
         let frame = |opcode| keyed(opcode, &record.key, record.version);
         let ttl_millis = Some(ttl.as_nanos().div_ceil(1_000_000) as u64);
         match outcome {

@@ -41,7 +41,7 @@ use log::LevelFilter;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::config::{Config, Overrides};
+use crate::config::{Config, Mapping, Overrides, Rows};
 use crate::database::Database;
 use crate::lane::Shared;
 use crate::leader::DrainElection;
@@ -110,6 +110,15 @@ async fn run(arguments: Arguments) -> Result<(), ringlane_client::BoxError> {
         log::info!("the tables exist");
     } else if arguments.check {
         sidecar::check(&config, Purpose::Check).await?;
+        let is_writable = |it: &&Mapping| !matches!(it.rows, Rows::Followed(_));
+        for mapping in
+            config.mappings.iter().filter(is_writable).filter(|it| it.write_ttl.is_none())
+        {
+            log::warn!(
+                "the keys that clients write under {:?} leave the cache after 1 h, and in 0.2.0 they stayed: set write-ttl to choose",
+                mapping.prefix
+            );
+        }
         log::info!("the file fits the database and the nodes");
     } else {
         let (database, stop) = (Database::new(config.clone()), stop_signal()?);
