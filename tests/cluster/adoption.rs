@@ -201,9 +201,9 @@ fn a_merge_takes_each_group_from_its_most_advanced_snapshot() {
 }
 
 #[test]
-fn stored_keys_are_refused_under_settings_that_place_them_elsewhere() {
+fn stored_keys_are_refused_under_settings_that_place_them_on_other_nodes() {
     for storage in ["--log-dir", "--memory-dir"] {
-        let (disks, hosts) = (Disks::in_memory("placement"), [(); 3].map(|()| loopback()));
+        let (disks, hosts) = (Disks::in_memory("placement"), [(); 4].map(|()| loopback()));
         let node = |at: usize, more: &[&str]| {
             let flags = strict(&[&[storage, "-m", "10", "--leave-timeout", "0s"], more].concat());
             disks.node(&format!("n{at}"), hosts[at], &hosts, &flags)

@@ -15,4 +15,5 @@ mod release;
 mod script;
 mod settings_files;
 mod stored_data;
+mod strict_clusters;
 mod variables;

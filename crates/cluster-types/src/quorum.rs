@@ -108,6 +108,19 @@ impl Replication {
         self.with_quorums(agreed.write, agreed.read)
     }
 
+    /// The quorums by which a cluster of this link version runs. With groups, reads are linearizable at any strict
+    /// quorums, but every write needs a read quorum too. So one that the nodes were started with counts only up to
+    /// the write quorum, as far as the two still overlap.
+    #[must_use]
+    pub fn at_link_version(self, link_version: u16) -> Self {
+        if link_version < crate::link::GROUPS_VERSION || self.reads > self.read_quorum {
+            return self;
+        }
+        let needed = self.write_quorum.max(self.replicas + 1 - self.write_quorum);
+        let read_quorum = self.read_quorum.min(needed);
+        Self { read_quorum, reads: read_quorum, ..self }
+    }
+
     /// Replicas of each key.
     pub const fn replicas(self) -> u8 {
         self.replicas

@@ -660,6 +660,15 @@ impl ClusterManager {
             log(effects, false, roster.epoch, roster.to_string());
             self.departures.members_epoch = roster.epoch;
         }
+        let had_groups = self.view.as_ref().is_some_and(|view| view.roster().spreads_log());
+        let given = self.settings.replication;
+        let read_quorum = given.at_link_version(roster.link_version()).read_quorum();
+        if !had_groups && read_quorum < given.read_quorum() {
+            let text = format!(
+                "running with a read quorum of {read_quorum}: with the replicated log, a larger one would only make requests fail sooner"
+            );
+            log(effects, false, 0, text);
+        }
         self.end_migration(&roster);
         self.admit_data(&roster, effects);
         self.admit_loaded_flushes(roster.lineage, effects);

@@ -478,7 +478,7 @@ pub fn behind_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// Appends a record, which extends to the end of its message.
-pub(crate) fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
+pub fn write_record(record: &Record<'_>, out: &mut Vec<u8>) {
     out.put_u64(record.version.0);
     let Content::Live(live) = &record.content else {
         return out.put_u8(0);

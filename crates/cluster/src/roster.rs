@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use ringlane_cluster_types::identity::{Boot, NodeKey};
 use ringlane_cluster_types::link::{GROUPS_VERSION, VERSION, VERSION_MIN};
-use ringlane_cluster_types::quorum::AgreedQuorums;
+use ringlane_cluster_types::quorum::{AgreedQuorums, Replication};
 use ringlane_cluster_types::version::TieBreaker;
 use ringlane_ring::{
     ArcIndex, Arcs, NODE_ID_BYTES_MAX, NODES_MAX, Ring, RingError, RingNode, RingParameters,
@@ -184,6 +184,11 @@ impl Roster {
     /// Whether the cluster runs several groups, or is about to begin their first terms.
     pub fn spreads_log(&self) -> bool {
         self.link_version >= GROUPS_VERSION
+    }
+
+    /// The quorums in effect for nodes that were started with the `configured` ones.
+    pub fn replication(&self, configured: Replication) -> Replication {
+        configured.as_agreed(self.quorums).at_link_version(self.link_version)
     }
 
     /// The groups of the replicated log, if the cluster runs one.

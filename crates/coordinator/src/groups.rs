@@ -12,3 +12,4 @@ pub(crate) mod nearby;
 pub(crate) mod provisional;
 pub(crate) mod provisional_records;
 pub(crate) mod publishing;
+pub(crate) mod recency;

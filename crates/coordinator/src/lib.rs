@@ -116,6 +116,7 @@ pub use commands::listers::{ListedKeys, Listers};
 pub use commands::queries::{PeerTicket, ReachableMember};
 pub use groups::committing::CountRequest;
 pub use groups::growth::PermitReport;
+pub use groups::provisional_records::ProvisionalChange;
 pub use reads::hot_keys;
 pub use state::ack_count::AckCount;
 pub use state::client_ref::ClientRef;
@@ -127,6 +128,8 @@ pub use state::{peers, silences};
 
 /// How often an operation in progress is checked.
 pub const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// The limit of a core's writes without a quorum, if the node repeats them in each whole checkpoint.
+const STORED_PROVISIONAL_BYTES_MAX: usize = 4 << 20;
 /// Views remembered, for nodes that are still copying ranges they gained with one of them.
 const HISTORY_MAX: usize = 16;
 
@@ -258,6 +261,7 @@ pub struct Coordinator {
     read_requests: Vec<ReadRequest>,
     publishing: groups::publishing::Publishing,
     growth: groups::growth::Growth,
+    recency: groups::recency::Recency,
     stepping_down: quorum::stepping_down::SteppingDown,
     partings: commands::backing::Partings,
 
@@ -322,12 +326,16 @@ impl Coordinator {
             read_requests: Vec::new(),
             publishing: Default::default(),
             growth: groups::growth::Growth::default(),
+            recency: groups::recency::Recency::default(),
             stepping_down: quorum::stepping_down::SteppingDown::default(),
             partings: commands::backing::Partings::default(),
             replica: LocalReplica::new(settings.hash_secret.clone()),
             handoff: HintedHandoff::new(settings.hints),
             provisional: groups::provisional_records::ProvisionalRecords::new(
-                settings.hints.bytes_max,
+                match settings.syncs_every_write {
+                    true => settings.hints.bytes_max.min(STORED_PROVISIONAL_BYTES_MAX),
+                    false => settings.hints.bytes_max,
+                },
                 hasher(),
             ),
             catch_ups: CatchUps::new(hasher()),

@@ -1,6 +1,7 @@
 //! What a replica stores beside its keys: after each change in its journal, in each snapshot,
 //! and in its warm-restart memory.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::protocol::Progress;
@@ -13,9 +14,13 @@ use ringlane_cluster_types::term::NodeId;
 use ringlane_config::Config;
 use ringlane_journal::{JournalLayout, JournalRecord, JournalRecords, JournalReplay};
 use ringlane_ring::{ArcIndex, Arcs, KeyPoints, KeySet};
-use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::{CodecError, Reader, Writer};
+
+mod placement;
+pub(crate) mod provisional;
+
+pub use provisional::ProvisionalWrites;
 
 /// Where the keys of a standalone node stand: below every entry, and above keys that are incomplete.
 pub(crate) const ADOPTED: Position = Position { term: 0, index: 1 };
@@ -55,6 +60,15 @@ pub struct Checkpoint {
     pub metadata: Option<RecoveryMetadata>,
     /// Those of a sharded store. A store has them in its definitions.
     pub(crate) delayed_flushes: DelayedFlushes,
+    /// Those of a sharded store that syncs every write.
+    pub(crate) provisional: ProvisionalWrites,
+}
+
+/// Where an encoded checkpoint has the parts that the write-ahead log patches.
+pub(crate) struct Offsets {
+    pub(crate) time: usize,
+    /// The space for further provisional writes.
+    pub(crate) free: Range<usize>,
 }
 
 /// Where the stored keys of one group stand.
@@ -105,6 +119,7 @@ impl Default for Checkpoint {
             definitions: None,
             metadata: None,
             delayed_flushes: DelayedFlushes::default(),
+            provisional: ProvisionalWrites::new(),
         }
     }
 }
@@ -135,6 +150,7 @@ impl Checkpoint {
             definitions: Some(Definitions { layout, next_version, library_digest: 0 }),
             metadata: Some(metadata),
             delayed_flushes: DelayedFlushes::default(),
+            provisional: ProvisionalWrites::new(),
         }
     }
 
@@ -150,29 +166,6 @@ impl Checkpoint {
     /// Whether it is from a cluster with several groups, and not from one with a leader.
     pub fn is_of_groups(&self) -> bool {
         self.metadata.as_ref().is_some_and(RecoveryMetadata::is_of_groups)
-    }
-
-    /// Checks that a cluster node with this `config` leaves the keys of the `used` databases in their groups.
-    ///
-    /// # Errors
-    /// A sentence that says why the node does not start. It would drop the keys that now belong to other nodes' groups.
-    pub fn check_placement(&self, config: &Config, used: Databases) -> Result<(), String> {
-        let Some(stored) = self.points else { return Ok(()) };
-        let wanted = key_points(config);
-        let is_repinned =
-            |database: &_| stored.pinned.contains(*database) != wanted.pinned.contains(*database);
-        let setting = if stored.hash != wanted.hash && used != Databases::NONE {
-            format!("--ring-hash {}", stored.hash.name())
-        } else if let Some(database) = used.iter().find(is_repinned) {
-            let place = if stored.pinned.contains(database) { "in" } else { "not in" };
-            format!("database {} {place} --pinned-databases", database.number())
-        } else {
-            return Ok(());
-        };
-        Err(format!(
-            "the stored keys were placed on their nodes with {setting}: start the node with its \
-             former settings, and copy the keys to a new cluster with `ringlane warm --peer`"
-        ))
     }
 
     /// With several groups, the keys of which the data of `others` has a later state.
@@ -205,8 +198,9 @@ impl Checkpoint {
         self.groups.iter_mut().for_each(|group| group.progress = change(group.progress));
     }
 
-    /// Drops the delayed flushes. A backup must not erase itself when it is restored.
-    pub fn drop_delayed_flushes(&mut self) {
+    /// Drops the delayed flushes and the provisional writes. A backup must not change itself when it is restored.
+    pub fn drop_pending_changes(&mut self) {
+        self.provisional.clear();
         self.delayed_flushes = DelayedFlushes::default();
     }
 
@@ -241,13 +235,13 @@ impl Checkpoint {
         bytes
     }
 
-    /// Appends the checkpoint, with another progress for each group and with other definitions. Returns where its time is in `out`.
+    /// Appends the checkpoint, with another progress for each group and with other definitions.
     pub(crate) fn write_as(
         &self,
         mut put_progress: impl FnMut(&GroupCheckpoint, &mut Vec<u8>),
         definitions: Option<&Definitions>,
         out: &mut Vec<u8>,
-    ) -> usize {
+    ) -> Offsets {
         let (first, others) = self.groups.split_first().expect("the groups cover the ring");
         out.put(CHECKPOINT_SIGNATURE);
         out.put_u64(self.lineage);
@@ -273,11 +267,15 @@ impl Checkpoint {
         out.extend(self.write_quorum);
         definitions.into_iter().for_each(|definitions| definitions.write(out));
         self.metadata.iter().for_each(|metadata| metadata.write(out));
+        let free = match self.is_of_groups() {
+            true => provisional::put_section(&self.provisional, out),
+            false => 0..0,
+        };
         if self.is_of_groups() && self.delayed_flushes.next_due().is_some() {
             out.put(FLUSHES_SIGNATURE);
             self.delayed_flushes.write(out);
         }
-        time_offset
+        Offsets { time: time_offset, free }
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
@@ -295,7 +293,7 @@ impl Checkpoint {
         if !arcs.clone().is_sorted() || !Arcs::whole().is_divided_into(arcs) {
             return Err(CodecError::Unknown);
         }
-        Ok(Self {
+        let mut checkpoint = Self {
             lineage,
             groups,
             time,
@@ -305,11 +303,14 @@ impl Checkpoint {
                 .then(|| Definitions::read(reader))
                 .transpose()?,
             metadata: (reader.left() > 0).then(|| RecoveryMetadata::read(reader)).transpose()?,
-            delayed_flushes: match reader.rest().strip_prefix(FLUSHES_SIGNATURE) {
-                Some(bytes) => DelayedFlushes::read(&mut Reader::new(bytes))?,
-                None => DelayedFlushes::default(),
-            },
-        })
+            ..Self::default()
+        };
+        let mut rest = reader.rest();
+        checkpoint.provisional = provisional::take_section(&mut rest)?;
+        if let Some(bytes) = rest.strip_prefix(FLUSHES_SIGNATURE) {
+            checkpoint.delayed_flushes = DelayedFlushes::read(&mut Reader::new(bytes))?;
+        }
+        Ok(checkpoint)
     }
 }
 
@@ -334,7 +335,7 @@ mod tests {
     use super::*;
     use ringlane_cluster_types::link::GROUPS_VERSION;
     use ringlane_cluster_types::version::Version;
-    use ringlane_types::key::Database;
+    use ringlane_types::key::{Database, Databases};
 
     /// Database 0, issued at version 7 and due after 9 ms. These bytes never change.
     const FLUSHES_1: &[u8] = b"rl-flushes-1\0\x07\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0";

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use crate::checkpoint::{Checkpoint, key_points};
+use crate::checkpoint::{Checkpoint, ProvisionalWrites, key_points};
 use crate::cores::Cores;
 use crate::host::{Host, Links};
 use crate::legacy::Origin;
@@ -44,8 +44,8 @@ use groups::Groups;
 use lease::GrantedLease;
 use review::Review;
 use sharded::counts::Counts;
-use sharded::flush_syncs::FlushSyncs;
 use sharded::replica_space::{Space, SpaceReports};
+use sharded::syncs::Syncs;
 use sharded::verdicts::Verdicts;
 use storage::applier::{Applier, Condition, Shards};
 use storage::group_state::{GroupState, put_header};
@@ -73,8 +73,10 @@ pub struct Replicator {
     work: Work,
     reports: Receiver<(u32, Report)>,
     checkpoints: Checkpoints,
-    flush_syncs: FlushSyncs,
+    syncs: Syncs,
     core_watch: CoreWatch,
+    /// The provisional writes of an earlier process, until the cores have them.
+    restored_writes: Option<ProvisionalWrites>,
     /// What was last published of the shards.
     condition: Condition,
 }
@@ -121,6 +123,7 @@ impl Replicator {
             .iter()
             .map(|it| Applier::new(it.arcs.clone(), state.clone(), shards.clone()));
         let mut groups = Groups::new(stores.map(|it| Group::new(it, &succession, lease)).collect());
+        let restored_writes = Some(checkpoint.provisional.clone()).filter(|it| !it.is_empty());
         let mut ledger = Ledger::new(checkpoint, host, shared);
         if shared.is_running() {
             open_ledger(&mut ledger, &mut groups);
@@ -148,8 +151,9 @@ impl Replicator {
             work,
             reports: shared.reports.take_receiver(),
             checkpoints: Checkpoints::default(),
-            flush_syncs: FlushSyncs::default(),
+            syncs: Syncs::default(),
             core_watch: CoreWatch::default(),
+            restored_writes,
             condition: Condition::default(),
         }
     }
@@ -357,8 +361,11 @@ impl Replicator {
         if self.origin.is_some() {
             return;
         }
+        if let Some(writes) = self.restored_writes.take() {
+            cores.order_all(&Order::RestoreProvisional(Arc::new(writes)));
+        }
         self.take_reports(cores);
-        self.flush_syncs.review(&self.ledger, now, cores);
+        self.syncs.review(&self.ledger, now, cores);
         let Self { me, grouping, ref mut post, ref mut ledger, .. } = *self;
         let uptime = host.uptime();
         self.work.advance(&mut GroupContext {
@@ -522,7 +529,10 @@ impl Replicator {
                 Report::Permit(report) => space_reports.on_report(core, report, groups),
                 Report::Read(request) => verdicts.add(core, request),
                 Report::DelayFlushes(command, flushes) => {
-                    self.flush_syncs.add(core, command, &flushes, &mut self.ledger);
+                    self.syncs.add_flushes(core, command, &flushes, &mut self.ledger);
+                }
+                Report::Provisional(change) => {
+                    self.syncs.add_provisional(core, *change, &mut self.ledger)
                 }
                 Report::Resume => self.ledger.is_paused = false,
                 Report::ReadsEnded => {

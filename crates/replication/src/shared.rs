@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::checkpoint::{Checkpoint, GroupCheckpoint};
+use crate::checkpoint::{Checkpoint, GroupCheckpoint, ProvisionalWrites};
 use crate::commits::StoredIndexes;
 use crate::protocol::Limits;
 use ringlane_cluster::message::OperationId;
@@ -21,7 +21,9 @@ use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::position::Position;
 use ringlane_cluster_types::term::NodeId;
 use ringlane_config::Config;
-use ringlane_coordinator::{CountRequest, GroupQuorums, PermitReport, ReadRequest, Reader};
+use ringlane_coordinator::{
+    CountRequest, GroupQuorums, PermitReport, ProvisionalChange, ReadRequest, Reader,
+};
 use ringlane_io::Host;
 use ringlane_journal::{JournalLayout, JournalReplay};
 use ringlane_ring::{Arcs, KeySet, Point};
@@ -219,6 +221,10 @@ pub enum Order {
     Counted { operation: OperationId, replicas: u8 },
     /// The reply to a [`Report::DelayFlushes`].
     FlushStored { command: u32, is_stored: bool },
+    /// The disk has the record of a [`Report::Provisional`].
+    ProvisionalStored(OperationId),
+    /// Offer those of these writes to their leaders whose keys are of this core.
+    RestoreProvisional(Arc<ProvisionalWrites>),
     /// The reply to a [`Report::Read`].
     Verdict { reader: Reader, is_current: bool },
     /// Admit commands by these quorums.
@@ -379,6 +385,8 @@ pub enum Report {
     Read(ReadRequest),
     /// The command with this number waits until the disk has these flushes.
     DelayFlushes(u32, DelayedFlushes),
+    /// With several groups, a write without a quorum waits for the disk, or has reached its leader.
+    Provisional(Box<ProvisionalChange>),
     /// A snapshot waits for this sender to be dropped, when the journal has all changes so far.
     Checkpoint(Sender<()>),
     /// A [`Pause`] begins.

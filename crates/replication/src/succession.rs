@@ -183,7 +183,14 @@ impl Succession {
         let members = &self.term()?.members;
         let write = members.write_quorum() as u8;
         let read = members.read_quorum() as u8;
-        Some(self.replication.with_quorums(write, read))
+        Some(self.least_quorums().with_quorums(write, read))
+    }
+
+    /// The lowest quorums that a term can have.
+    fn least_quorums(&self) -> Replication {
+        self.replication
+            .configured()
+            .at_link_version(self.roster().map_or(0, |it| it.link_version()))
     }
 
     /// The members of the roster's term; none without a term.
@@ -494,7 +501,7 @@ impl Succession {
 
         let holders = roster.members().iter().map(node_of).chain(own.holders.iter().copied());
         let holders = Vec::from_iter(BTreeSet::from_iter(holders));
-        let least = self.replication.configured();
+        let least = self.least_quorums();
         // A node that this one has never heard of may have filled each vacancy.
         let vacancies = usize::from(least.replicas()).saturating_sub(holders.len());
         let [write, read] = [own.write_quorum.unwrap_or(least.write_quorum()), least.read_quorum()]
@@ -581,7 +588,7 @@ impl Succession {
                 && (is_redundant(node) || !is_reachable(node))
         });
         let storing = self.reachable_members().filter(|it| !replica.has_dropped_out(*it)).count();
-        let quorum = self.replication.as_agreed(self.roster()?.quorums).larger_quorum();
+        let quorum = self.roster()?.replication(self.replication).larger_quorum();
         let can_wait = storing >= quorum.into();
         // A member that is only unreachable is back sooner than a newcomer has copied the keys.
         let is_lost = |node: NodeId| !self.is_on_ring(node) || replica.has_dropped_out(node);
@@ -713,7 +720,7 @@ impl Succession {
     /// One of several groups can begin and grow with fewer than W members. It then serves only reads, because its
     /// leader admits writes by at least the configured quorums.
     fn members_of(&self, nodes: Vec<NodeId>) -> Option<Members> {
-        let agreed = self.replication.as_agreed(self.roster()?.quorums);
+        let agreed = self.roster()?.replication(self.replication);
         let may_be_short = self.grouping == Grouping::ByRing
             && agreed.write_quorum() == self.replication.configured().write_quorum()
             && nodes.len() >= self.members().len();

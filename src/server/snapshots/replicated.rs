@@ -92,7 +92,6 @@ impl SnapshotWriter {
             return if has_items { Err(Checkpoint::MISSING.into()) } else { Ok(()) };
         }
         let used = node.loaded_databases.iter().fold(0, |all, core| all | core.load(SeqCst));
-        checkpoint.check_placement(&node.config, Databases::from_bits(used))?;
         let is_latest = match checkpoint.definitions {
             None if self.config.directory.join(UNLOGGED).exists() => false,
             None => node.config.journal.as_ref().is_some_and(|it| it.fsync == Fsync::Always),
@@ -102,6 +101,13 @@ impl SnapshotWriter {
 
         if !is_latest || !is_complete {
             checkpoint.change_progress(|it| it.without_unsynced());
+        }
+        if let Err(refusal) = checkpoint.check_placement(&node.config, Databases::from_bits(used)) {
+            let next_version = replay.map_or(0, |it| it.next_version);
+            checkpoint.place_anew(&node.config, next_version).then_some(()).ok_or(refusal)?;
+            log::warn!(kind = "members";
+                "--ring-hash or --pinned-databases has changed, so the stored keys begin a new cluster: \
+                 start all nodes with the new settings");
         }
         if !is_complete {
             // Any whole copy is better, however old. A later replay must not bring the other keys back.
@@ -324,7 +330,7 @@ impl<'n> ReplicaSnapshot<'n> {
             // A leader has gone on executing between the checkpoint and the snapshot's moment.
             checkpoint.change_progress(|it| it.as_fallback().without_unsynced());
             checkpoint.definitions.iter_mut().for_each(|it| it.layout.shown = summary.shown);
-            checkpoint.drop_delayed_flushes();
+            checkpoint.drop_pending_changes();
             if node.journal.is_some() {
                 receive(&shared.request_checkpoint(&node.host), node)?;
             }

@@ -102,8 +102,8 @@ fn events_that_exceed_the_queue_of_a_link_disconnect_the_subscriber() {
     let mut cluster = clusters().next().unwrap();
     let mut subscriber = subscribe(&mut cluster, ROUTER);
     assert!(cluster.simulation.inject(Fault::Pause, ROUTER, SECOND / 2));
-    let padding = "0".repeat(60_000);
-    cluster.call_all(0, (0..400).map(|_| format!("INCR {padding}")));
+    let padding = "0".repeat(8_000);
+    cluster.call_all(0, (0..6000).map(|_| format!("INCR {padding}")));
     cluster.simulation.pass(2 * SECOND);
     assert_eq!(heard(&mut cluster, &mut subscriber), None);
 }

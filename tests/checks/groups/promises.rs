@@ -1,7 +1,7 @@
 //! What programs have relied on with the coordinators of 0.2.0 also works with groups.
 
 use ringlane_config::Fsync;
-use ringlane_protocol::resp::RedisReply::Number;
+use ringlane_protocol::resp::RedisReply::{self, Number};
 use ringlane_simulation::Fault;
 
 use super::cluster::{Cluster, SECOND};
@@ -80,4 +80,27 @@ fn a_majority_goes_on_after_a_crash_of_all_nodes_only_with_a_restart_wait() {
             assert_eq!(reply == Number(2), wait.is_some(), "{reply:?}");
         }
     }
+}
+
+#[test]
+fn the_followers_keep_the_keys_that_are_read_on_the_leader() {
+    let mut shape = Cluster::shape(3, 1).with_memory(8 << 20);
+    shape.config.eviction = ringlane_shard::Eviction::Lru;
+    let mut cluster = Cluster::form(1, shape);
+    let hot = || (0..20).map(|key| format!("GET hot{key}"));
+    let count_hits = |cluster: &mut Cluster| {
+        cluster.call_all(1, hot()).iter().filter(|it| **it != RedisReply::Nothing).count()
+    };
+    for round in 0..60 {
+        if round == 20 {
+            cluster.call_all(0, (0..20).map(|key| format!("SETRANGE hot{key} 9999 x")));
+        }
+        cluster.call_all(1, hot().cycle().take(400));
+        cluster.simulation.pass(SECOND);
+        cluster.call_all(0, (0..40).map(|key| format!("SETRANGE {round}:{key} 9999 x")));
+    }
+    assert_eq!(count_hits(&mut cluster), 20);
+    cluster.simulation.crash(0);
+    cluster.simulation.pass(3 * SECOND);
+    assert_eq!(count_hits(&mut cluster), 20);
 }

@@ -108,8 +108,24 @@ fn a_write_that_outlasts_the_tombstones_creates_no_key() {
 }
 
 #[test]
-fn a_node_that_syncs_every_write_keeps_none_in_memory_alone() {
-    let mut cluster = form(Cluster::shape(3, 1).with_disk());
-    cluster.cut_off(&[2]);
-    assert_eq!(cluster.text(2, "one", "ms a 1|1"), REFUSED);
+fn a_node_that_syncs_every_write_keeps_its_provisional_ones_through_a_power_cut() {
+    let mut cluster = Cluster::form(1, Cluster::shape(3, 2).with_disk());
+    (0..2).for_each(|node| cluster.simulation.crash(node));
+    cluster.simulation.pass(2 * SECOND);
+    for round in 0..2 {
+        let writes = Vec::from_iter((0..40).map(|key| format!("ms {key} 1|{round}")));
+        assert_eq!(cluster.text(2, "one", &writes.join("|")), ["HD"; 40].join("|"));
+    }
+    assert!(cluster.simulation.inject(Fault::HungDisk, 2, SECOND));
+    assert_eq!(cluster.text(2, "one", "ms unsynced 1|1"), "");
+    cluster.simulation.crash(2);
+    (0..3).for_each(|node| cluster.simulation.start(node));
+    cluster.settle();
+    let values = cluster.call_all(0, (0..40).map(|key| format!("GETDEL {key}")));
+    assert!(values.iter().all(|value| value.text() == "1"), "{values:?}");
+    assert_eq!(cluster.provisional_writes(), 0);
+    (0..3).for_each(|node| _ = cluster.simulation.inject(Fault::Crash, node, SECOND));
+    cluster.simulation.pass(SECOND);
+    cluster.settle();
+    assert_eq!(cluster.text(0, "default", "mg 0|mg 39"), "EN|EN");
 }

@@ -187,7 +187,7 @@ impl ClusterManager {
         let roster = self.roster().ok_or(SteeringRefusal::NoCluster)?;
         let (dead, replication) = (self.dead_members(roster), self.settings.replication);
         let left = roster.members().len() - dead.len() - usize::from(self.is_in_roster());
-        let needed = usize::from(replication.as_agreed(roster.quorums).larger_quorum());
+        let needed = usize::from(roster.replication(replication).larger_quorum());
         if left == 0 {
             Err(SteeringRefusal::IsLast)
         } else if left < needed {

@@ -126,7 +126,7 @@ impl ClusterManager {
         let Some(roster) = self.roster().filter(|it| self.syncs_on_leave(it)) else { return false };
         let alive = || roster.members().iter().filter(|member| self.is_boot_alive(member));
         let stays = |it: &&RosterMember| !self.is_stopping(it);
-        let replication = self.settings.replication.as_agreed(roster.quorums);
+        let replication = roster.replication(self.settings.replication);
         alive().count() + 1 > roster.members().len() / 2
             && alive().filter(stays).count() >= replication.larger_quorum().into()
     }

@@ -69,6 +69,13 @@ impl KeyEvents {
         self.renew_at = Instant::default();
     }
 
+    /// Handles a member that has stopped responding.
+    pub(crate) fn on_unreachable(&self, node: NodeKey, effects: &mut impl Effects) {
+        if self.sources.iter().any(|(peer, sends)| peer.node == node && *sends) {
+            effects.notify_event(RemoteEvent::Missed);
+        }
+    }
+
     /// Handles the loss of a link. A node that `has_left` the roster has sent all its events.
     pub(crate) fn on_link_down(&mut self, peer: Peer, has_left: bool, effects: &mut impl Effects) {
         self.listeners.remove(&peer);

@@ -48,6 +48,7 @@ impl Coordinator {
             Phase::Writing(_) => return self.give_up_write(operation, turn),
             Phase::Executing => unreachable!("only its slices act on it"),
             Phase::Committing(Commit::Messages) => return self.await_messages(operation, turn),
+            Phase::Committing(Commit::Disk) => return Step::End(Ending::Uncertain),
             Phase::Committing(_) => {
                 let needed = self
                     .needed(task.asked.kind, task.asked.consistency)

@@ -109,7 +109,7 @@ impl Coordinator {
             self.clock.set_tie_breaker(TieBreaker::of_slot(member.slot));
         }
         self.replica_selector.on_view(&view, self.settings.router_zone.as_deref());
-        self.settings.agree_on(view.roster().quorums);
+        self.settings.agree_on(view.roster());
         if self.settings.mode().runs_log() {
             let mut restored = view
                 .roster()
@@ -168,6 +168,9 @@ impl Coordinator {
         if is_back {
             self.timers.bring_forward(Timer::Hints, turn.now);
         } else {
+            if !self.topology.is_outsider(node) {
+                self.key_events.on_unreachable(node, turn.effects);
+            }
             self.node_went(node, turn);
             self.begin_queued(turn);
         }

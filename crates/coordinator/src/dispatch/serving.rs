@@ -60,6 +60,7 @@ impl Coordinator {
                 if has_groups {
                     // No write follows a read.
                     self.chains.record_executed(from, asked, 0);
+                    self.sample_read(request.full_key(), turn);
                 }
                 self.reply_as_sole_replica(from, asked, request, turn);
             }

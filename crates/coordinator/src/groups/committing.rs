@@ -225,7 +225,7 @@ impl Coordinator {
     }
 
     /// Runs `act`, unless the operation has ended or has begun again since the round that `id` names.
-    fn resume_commit<S: Records, O: Effects>(
+    pub(super) fn resume_commit<S: Records, O: Effects>(
         &mut self,
         id: OperationId,
         turn: &mut Turn<'_, S, O>,

@@ -164,6 +164,9 @@ impl Coordinator {
             turn.store.bury_missing_keys();
         }
         self.count_execution(asked.origin);
+        if task.is_read_only() {
+            self.sample_read(task.key.get(), turn);
+        }
         match asked.kind {
             Kind::AckCount => self.await_commit(operation, turn),
             _ => self.execute_write(operation, &Members::from_iter([me]), turn),

@@ -2,23 +2,26 @@
 //!
 //! No log can take such a write, and a replica must equal its log. So the first reachable member keeps the resulting record
 //! beside its shard, like a hint, and offers it to the leader once a quorum is back. The newer version wins there. Until then,
-//! only the reads that accept a stale value see it.
+//! only the reads that accept a stale value see it. With `--fsync always`, the member stores the record before it replies.
 
 use std::time::Duration;
 
-use super::provisional_records::is_provisional;
+use super::provisional_records::{ProvisionalChange, is_provisional};
 use crate::reads::stale::accepts_stale;
 use crate::records::Records;
 use crate::state::leading::Waiter;
 use crate::state::operation::{Ending, Kind, Operation, Origin, Step, Task, is_plain_delete};
+use crate::state::phase::{Commit, Phase};
 use crate::{CHECK_EVERY, Coordinator, Effects, Members, NotStored, Timer, Turn};
-use ringlane_cluster::message::{Message, OperationId};
+use ringlane_cluster::message::{Message, OperationId, read_record};
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_cluster_types::version::Version;
 use ringlane_ring::Point;
 use ringlane_types::key::Key;
 use ringlane_types::request::Consistency;
+use ringlane_types::time::Instant;
+use ringlane_types::wire::Reader;
 use ringlane_types::{MemoryPressure, codec};
 
 /// How long a deletion waits for the delivery of its key, which a full cluster refuses.
@@ -89,7 +92,7 @@ impl Coordinator {
         } else if is_read {
             Some(self.read_any_replica(operation, turn))
         } else {
-            self.write_provisional(task, turn).map(Step::End)
+            self.write_provisional(operation, turn)
         }
     }
 
@@ -105,16 +108,16 @@ impl Coordinator {
         task.asked.consistency == Consistency::One
             && task.transaction.is_none()
             && !could_run_twice
-            && !self.settings.syncs_every_write
             && (task.asked.kind == Kind::Overwrite || knows_value)
     }
 
     /// `None` if the store cannot execute the write without changing its own keys.
     fn write_provisional<S: Records, O: Effects>(
         &mut self,
-        task: &mut Task,
+        operation: &mut Operation,
         turn: &mut Turn<'_, S, O>,
-    ) -> Option<Ending> {
+    ) -> Option<Step> {
+        let task = &mut operation.task;
         let key = task.key.get();
         let point = task.asked.point;
         let mut request = codec::decode_request(&task.request).expect("checked at first");
@@ -140,8 +143,39 @@ impl Coordinator {
             self.timers.bring_forward(Timer::Provisional, turn.now.after(CHECK_EVERY));
             turn.effects.invalidate(Some(key));
             turn.effects.report_not_stored(NotStored::Provisional);
+            if self.settings.syncs_every_write {
+                task.begin_round();
+                self.provisional.store(task.key.get(), task.round_id());
+                operation.phase = Phase::Committing(Commit::Disk);
+                return Some(Step::Wait);
+            }
         }
-        Some(Ending::Executed)
+        Some(Step::End(Ending::Executed))
+    }
+
+    /// Takes the changes that the node has to store. Each new record needs a call of [`Self::on_provisional_stored`].
+    #[inline]
+    pub fn take_provisional_changes(&mut self) -> impl Iterator<Item = ProvisionalChange> {
+        self.provisional.take_changes()
+    }
+
+    /// Replies to the write whose record the disk has.
+    pub fn on_provisional_stored<S: Records, O: Effects>(
+        &mut self,
+        id: OperationId,
+        turn: &mut Turn<'_, S, O>,
+    ) {
+        self.resume_commit(id, turn, |_, _, _| Step::End(Ending::Executed));
+        self.begin_queued(turn);
+    }
+
+    /// Takes a record that an earlier process has stored for `key`.
+    pub fn restore_provisional(&mut self, key: Key<'_>, record: &[u8]) {
+        if let Ok(record) = read_record(&mut Reader::new(record)) {
+            self.clock.pass(record.version);
+            self.provisional.restore(key, self.point_of(key), RecordBuf::copied(&record));
+            self.timers.bring_forward(Timer::Provisional, Instant::default());
+        }
     }
 
     /// Offers the next records to their leaders, if that is due.
@@ -205,6 +239,9 @@ impl Coordinator {
                 if is_provisional(ticket) && !record.is_collection() =>
             {
                 self.adopt_provisional(from, ticket, key, &record, turn);
+            }
+            Ok(Message::Read { key, .. }) if self.mode().routes_by_group() => {
+                self.on_read_reported(key, turn);
             }
             Ok(Message::Merged { ticket }) => self.provisional.confirm(ticket),
             _ => {}

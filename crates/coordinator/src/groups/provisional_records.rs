@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::state::key_map::KeyMap;
+use ringlane_cluster::message::{OperationId, write_record};
 use ringlane_cluster_types::record::RecordBuf;
 use ringlane_ring::Point;
 use ringlane_types::key::{Key, KeyBuf};
@@ -20,6 +21,15 @@ const OFFER_EVERY: Duration = Duration::from_millis(200);
 
 pub(crate) fn is_provisional(ticket: u64) -> bool {
     (FIRST_TICKET..2 * FIRST_TICKET).contains(&ticket)
+}
+
+/// A change of the provisional records of a node that syncs every write.
+#[derive(Debug)]
+pub struct ProvisionalChange {
+    /// The key.
+    pub key: KeyBuf,
+    /// Its encoded record, with the write that waits for the disk; `None` once its leader has committed it.
+    pub record: Option<(Vec<u8>, OperationId)>,
 }
 
 #[derive(Debug)]
@@ -46,6 +56,8 @@ pub(crate) struct ProvisionalRecords {
     cursor: u64,
     bytes: usize,
     bytes_max: usize,
+    /// Those of the current turn.
+    changes: Vec<ProvisionalChange>,
 }
 
 impl ProvisionalRecords {
@@ -57,6 +69,7 @@ impl ProvisionalRecords {
             cursor: 0,
             bytes: 0,
             bytes_max,
+            changes: Vec::new(),
         }
     }
 
@@ -99,11 +112,31 @@ impl ProvisionalRecords {
         true
     }
 
+    /// Keeps a stored record, even beyond the limit.
+    pub(crate) fn restore(&mut self, key: Key<'_>, point: Point, record: RecordBuf) {
+        let bytes_max = std::mem::replace(&mut self.bytes_max, usize::MAX);
+        assert!(self.keep(key, point, record), "there is no limit");
+        self.bytes_max = bytes_max;
+    }
+
+    /// Has the node store the record of `key`, for which this `operation` waits.
+    pub(crate) fn store(&mut self, key: Key<'_>, operation: OperationId) {
+        let mut record = Vec::new();
+        write_record(&self.record_of(key).expect("it has just been kept").get(), &mut record);
+        self.changes.push(ProvisionalChange { key: key.into(), record: Some((record, operation)) });
+    }
+
+    #[inline]
+    pub(crate) fn take_changes(&mut self) -> impl Iterator<Item = ProvisionalChange> {
+        self.changes.drain(..)
+    }
+
     /// Drops a record, unless a later write has replaced it.
     pub(crate) fn confirm(&mut self, ticket: u64) {
         if let Some(held) = self.held.remove(&ticket) {
             self.tickets.remove(held.key.get());
             self.bytes -= held.bytes();
+            self.changes.push(ProvisionalChange { key: held.key, record: None });
         }
     }
 

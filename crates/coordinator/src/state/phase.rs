@@ -41,6 +41,8 @@ pub(crate) enum Phase {
 pub(crate) enum Commit {
     /// The commit of its turn.
     Log,
+    /// The disk of this node, for a write without a quorum.
+    Disk,
     /// More replicas than the write quorum.
     Count,
     /// The holders of leases on its keys.

@@ -3,8 +3,9 @@
 use std::ops::Deref;
 use std::time::Duration;
 
+use ringlane_cluster::roster::Roster;
 use ringlane_cluster_types::mode::Mode;
-use ringlane_cluster_types::quorum::{AgreedQuorums, Replication};
+use ringlane_cluster_types::quorum::Replication;
 use ringlane_cluster_types::settings::CoordinatorSettings;
 
 /// The longest lease on a hot key of a group. With its margins, it fits into half of the leader's own lease.
@@ -16,11 +17,12 @@ pub(crate) struct Settings {
     pub values: CoordinatorSettings,
     /// `Cache`, `ShardedStore` or `Legacy`. It changes at most once, from `Legacy` to `ShardedStore`.
     mode: Mode,
+    configured: Replication,
 }
 
 impl Settings {
     pub(crate) fn new(values: CoordinatorSettings) -> Self {
-        Self { mode: Mode::of_quorums(values.replication), values }
+        Self { mode: Mode::of_quorums(values.replication), configured: values.replication, values }
     }
 
     #[inline]
@@ -41,8 +43,8 @@ impl Settings {
     }
 
     /// Applies the quorums of a new roster.
-    pub(crate) fn agree_on(&mut self, quorums: AgreedQuorums) {
-        self.values.replication = self.values.replication.as_agreed(quorums);
+    pub(crate) fn agree_on(&mut self, roster: &Roster) {
+        self.values.replication = roster.replication(self.configured);
     }
 
     /// Leaves the keys to the replicated log for good.

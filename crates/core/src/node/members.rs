@@ -50,7 +50,7 @@ pub fn publish(
             }
         }
         let configured = node.config.cluster.as_ref().expect("a cluster node").replication;
-        let replication = configured.as_agreed(roster.quorums);
+        let replication = roster.replication(configured);
         let awaited = log.status().outage.clone();
         view.awaits = awaited
             .map(|awaited| describe_outage(manager, leader, &awaited, &view.members, replication));

@@ -129,6 +129,7 @@ pub fn stop_hazard(view: &ClusterView, replication: Replication) -> Option<(&'st
 
 /// The number of members that can serve requests, and the number that requests need.
 pub fn alive_and_needed(view: &ClusterView, replication: Replication) -> (usize, usize) {
+    let replication = replication.at_link_version(view.link_version.unwrap_or(0));
     // A minority of a strict cluster refuses writes.
     let half = if replication.is_strict() { view.ring_nodes.len().div_ceil(2) } else { 0 };
     let needed = usize::from(replication.larger_quorum()).max(half);

@@ -60,6 +60,18 @@ impl SpreadCore {
             Order::FlushStored { command, is_stored } => {
                 coordinator(cx.engine).on_flush_stored(command, is_stored);
             }
+            Order::ProvisionalStored(operation) => {
+                cx.engine.coordinate(cx.now, links, |it, turn| {
+                    it.on_provisional_stored(operation, turn)
+                });
+            }
+            Order::RestoreProvisional(writes) => {
+                for (key, record) in writes.iter() {
+                    if cx.engine.core_of(key.get()) == self.core {
+                        coordinator(cx.engine).restore_provisional(key.get(), record);
+                    }
+                }
+            }
             Order::GrowthStored => coordinator(cx.engine).on_growth_stored(),
             Order::Permit(spaces) => {
                 cx.engine.coordinate(cx.now, links, |coordinator, turn| {
@@ -155,6 +167,21 @@ impl SpreadCore {
         }
     }
 
+    /// Passes on what the `coordinator` wants of the replicator, apart from commits.
+    fn report_requests(&self, coordinator: &mut Coordinator, cores: &mut Cores<'_>) {
+        let mut report = |report| cores.report(self.core, report);
+        std::iter::from_fn(|| coordinator.next_permit_report())
+            .map(Report::Permit)
+            .for_each(&mut report);
+        coordinator.take_count_requests().map(Report::Count).for_each(&mut report);
+        coordinator.take_read_requests().map(Report::Read).for_each(&mut report);
+        coordinator
+            .take_provisional_changes()
+            .map(Box::new)
+            .map(Report::Provisional)
+            .for_each(report);
+    }
+
     /// Reports the changes of this turn, and asks for its commits. True if the core needs another turn at once.
     pub(crate) fn end_turn(
         &mut self,
@@ -194,15 +221,7 @@ impl SpreadCore {
                 cores.shared.report_led(self.core, group, LeaderReport::Time(cx.now));
             }
         }
-        while let Some(report) = coordinator.next_permit_report() {
-            cores.report(self.core, Report::Permit(report));
-        }
-        coordinator
-            .take_count_requests()
-            .for_each(|request| cores.report(self.core, Report::Count(request)));
-        coordinator
-            .take_read_requests()
-            .for_each(|request| cores.report(self.core, Report::Read(request)));
+        self.report_requests(coordinator, cores);
         self.closing.retain(|&group, _| {
             let waits = has_backlogs || coordinator.is_using(group, cx.node.clock.uptime());
             if !waits {

@@ -141,6 +141,7 @@ impl Status {
 
     /// `None` until there is a cluster.
     pub(crate) fn of_cluster(view: &ClusterView, replication: Replication) -> Option<Self> {
+        let replication = replication.at_link_version(view.link_version.unwrap_or(0));
         let members = std::num::NonZero::new(view.ring_nodes.len())?.get();
         let alive = view.ring_nodes.iter().filter(|node| node.health != Health::Dead).count();
         let is_whole = alive == members && members >= usize::from(replication.replicas());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use crate::checkpoint::{Checkpoint, GroupCheckpoint, key_points};
+use crate::checkpoint::{Checkpoint, GroupCheckpoint, Offsets, key_points, provisional};
 use crate::shared::{GroupKey, REPLICATOR_CORE, SharedReplication};
 
 use crate::protocol::Progress;
@@ -15,6 +15,7 @@ use ringlane_cluster_types::term::NodeId;
 use ringlane_journal::{JournalLane, JournalRecord};
 
 use crate::host::{Host, Journal};
+use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 
 /// With several groups, the whole checkpoint is repeated after this many times its size in other records. What follows
@@ -62,7 +63,7 @@ struct Disk {
 struct Written {
     /// Where the progress of each group is, and where the time is.
     rows: Vec<Range<usize>>,
-    time_offset: usize,
+    offsets: Offsets,
     is_doubtful: bool,
     bytes_left: usize,
     /// The buffer for a patch.
@@ -85,7 +86,7 @@ impl Written {
         self.bytes_left = self.bytes_left.checked_sub(records.len())?;
         JournalRecord::Patch { offset: place.start as u32, bytes: encoded }.put(records);
         JournalRecord::Patch {
-            offset: self.time_offset as u32,
+            offset: self.offsets.time as u32,
             bytes: &time.as_millis().to_le_bytes(),
         }
         .put(records);
@@ -162,6 +163,33 @@ impl Ledger {
         change(&mut flushes);
         if flushes != self.checkpoint.delayed_flushes {
             self.change(|checkpoint| checkpoint.delayed_flushes = flushes);
+        }
+    }
+
+    /// Stores the `record` of a write without a quorum. Returns the position to wait for.
+    pub(crate) fn add_provisional(&mut self, key: KeyBuf, record: Vec<u8>) -> u64 {
+        let mut bytes = Vec::new();
+        provisional::put_entry(key.get(), &record, &mut bytes);
+        self.checkpoint.provisional.insert(key, record);
+        if let Some(Disk { journal, lane, written: Some(written), .. }) = &mut self.disk
+            && written.offsets.free.len() >= bytes.len()
+        {
+            let mut records = Vec::new();
+            let offset = written.offsets.free.start as u32;
+            JournalRecord::Patch { offset, bytes: &bytes }.put(&mut records);
+            written.offsets.free.start += bytes.len();
+            self.revision += 1;
+            return journal.append(lane, &records);
+        }
+        self.persist(Vec::new())
+    }
+
+    /// Forgets such a write, which its leader has committed. Offering it again after a restart does no harm, so
+    /// only the last one costs a write.
+    pub(crate) fn remove_provisional(&mut self, key: &KeyBuf) {
+        let writes = &mut self.checkpoint.provisional;
+        if writes.remove(key).is_some() && writes.is_empty() {
+            self.persist(Vec::new());
         }
     }
 
@@ -245,10 +273,10 @@ impl Ledger {
                 on_disk(group).write(out);
                 rows.extend((groups.len() > 1).then_some(start..out.len()));
             };
-            let time_offset = self.checkpoint.write_as(put_progress, None, &mut mark);
+            let offsets = self.checkpoint.write_as(put_progress, None, &mut mark);
             *written = (groups.len() > 1).then(|| Written {
                 rows,
-                time_offset,
+                offsets,
                 is_doubtful,
                 bytes_left: WHOLE_EVERY * mark.len(),
                 encoded: Vec::new(),

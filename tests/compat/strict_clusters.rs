@@ -1,0 +1,68 @@
+//! What programs did with the strict clusters of 0.2.0 works with a sharded store.
+//!
+//! `tests/checks/groups/promises.rs` has the cases that need a simulated clock or memory.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
+use ringlane_harness::{loopback, wait_for};
+
+use crate::node::scratch;
+
+/// Three nodes at 3-2-`read_quorum` that sync their logs in `directory`.
+fn form(hosts: [Ipv4Addr; 3], directory: &Path, read_quorum: u8, more: &str) -> Cluster {
+    let join = hosts.map(|host| format!("{host}:{CLUSTER_PORT}")).join(",");
+    let node = |(at, host)| {
+        let id = format!("n{at}");
+        let data = directory.join(&id).display().to_string();
+        let flags = format!(
+            "-t 1 -m 64 --join {join} --replicas 3 --write-quorum 2 --read-quorum {read_quorum} \
+             --leave-timeout 0s --fsync always {more} --log-dir"
+        );
+        let flags = Vec::from_iter(flags.split_whitespace().chain([&*data]));
+        Node::new_at(host, &[], &id, None, &flags)
+    };
+    Cluster::of(hosts.into_iter().enumerate().map(node).collect())
+}
+
+#[test]
+fn writes_and_messages_go_on_as_one_node_after_another_dies() {
+    let mut cluster = form([(); 3].map(|()| loopback()), &scratch(), 3, "");
+    assert!(cluster.nodes[0].log().contains("running with a read quorum of 2"));
+    let mut client = cluster.nodes[0].client();
+    cluster.nodes[2].kill();
+    for key in 0..20 {
+        wait_for("a write", || client.ask(&format!("set {key} 0 0 1\r\nx")) == "STORED");
+    }
+
+    cluster.nodes[1].kill();
+    cluster.wait_state(1, "dead");
+    assert_eq!(client.ask("consistency one"), "OK");
+    wait_for("a write without a quorum", || client.ask("set count 0 0 1\r\n7") == "STORED");
+    assert_eq!(cluster.nodes[0].client().ask("PUBLISH room:{7} hello"), ":0");
+
+    cluster.nodes[0].kill();
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    wait_for("the write", || cluster.nodes[1].client().ask("STRLEN count") == ":1");
+}
+
+#[test]
+fn nodes_that_have_all_keys_keep_them_when_a_database_is_pinned() {
+    let (hosts, directory) = ([(); 3].map(|()| loopback()), scratch());
+    let mut cluster = form(hosts, &directory, 2, "");
+    let count_all = |node: &Node, expected: &str| {
+        let mut client = node.client();
+        assert_eq!(client.ask("SELECT 1"), "+OK");
+        (0..50).for_each(|key| assert_eq!(client.ask(&format!("INCR {key}")), expected));
+        client
+    };
+    drop(count_all(&cluster.nodes[0], ":1"));
+    // This node misses the next writes.
+    cluster.nodes[2].leave();
+    drop(count_all(&cluster.nodes[0], ":2"));
+    drop(cluster);
+    let cluster = form(hosts, &directory, 2, "--pinned-databases 1");
+    assert_eq!(count_all(&cluster.nodes[2], ":3").ask("RENAME 1 2"), "+OK");
+}
