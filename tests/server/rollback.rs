@@ -280,3 +280,40 @@ fn a_script_does_not_evict_a_declared_key_that_it_has_yet_to_use() {
     let reply = ask(client, &["EVAL", script, "2", "new", &declared, &value, &other]);
     assert_eq!(reply, ":1", "only the undeclared key is gone");
 }
+
+#[test]
+fn a_limit_undoes_the_swaps_of_a_script_back_to_its_last_flush() {
+    let directory = scratch_dir("rollback-swaps");
+    let flags = ["--log-dir", directory.to_str().expect("UTF-8"), "--fsync", "always", "-I", "1m"];
+    let server = start(&flags);
+    let client = &mut server.connect();
+    let names = |client: &mut Client| {
+        let names = exec(client, "SELECT 2; GET name; SELECT 1; GET name; SELECT 0; GET name");
+        names.replace("+OK ", "")
+    };
+    let failing = |client: &mut Client, calls: &[&str]| {
+        let calls = calls.iter().chain(&["SETBIT long 99999999 1"]);
+        let calls = calls.map(|call| format!("redis.call('{}')", call.replace(' ', "', '")));
+        ask(client, &["EVAL", &Vec::from_iter(calls).join("\n"), "0"])
+    };
+    exec(client, "SELECT 2; SET name c; SELECT 1; SET name b; SELECT 0; SET name a");
+    let reply = failing(client, &["SET name x", "SWAPDB 0 1", "SET name y", "SWAPDB 1 2"]);
+    assert!(reply.starts_with('-') && !reply.contains("flush"), "{reply}");
+    assert_eq!(names(client), "c b a");
+
+    let reply = failing(client, &["SWAPDB 0 1", "SELECT 3", "FLUSHDB", "SWAPDB 1 2"]);
+    assert!(reply.contains("after its last flush"), "{reply}");
+    assert_eq!(names(client), "c a b");
+
+    // Swaps of the transaction and of its scripts, on both sides of a script's flush.
+    let reply = exec(
+        client,
+        "SWAPDB 0 2; EVAL redis.call('SWAPDB',0,1) 0; SELECT 3; EVAL redis.call('FLUSHDB') 0; \
+         SWAPDB 0 1; EVAL redis.call('SWAPDB',1,2) 0; SETBIT long 99999999 1",
+    );
+    assert!(reply.contains("after its last flush"), "{reply}");
+    assert_eq!(names(client), "b c a");
+    server.signal("KILL");
+    server.ended();
+    assert_eq!(names(&mut start(&flags).connect()), "b c a");
+}

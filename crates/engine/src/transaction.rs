@@ -188,6 +188,8 @@ struct Part {
     replies: Messages,
     planned: PartPlan,
     undo: UndoLog,
+    /// Present once a flush, or a script's swap, has executed here.
+    swaps: Option<Box<rollback::Swaps>>,
     /// The shard's fill count after the part has given elements to blocked clients, if it has.
     fill_count: Option<u64>,
     /// The requests to the coordinator and their results, in a cluster.

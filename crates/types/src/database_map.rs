@@ -51,6 +51,11 @@ impl DatabaseMap {
         self.record_identity();
     }
 
+    /// The swaps that undo those of this mapping.
+    pub fn inverse(&self) -> Self {
+        Self { stored: Self::IDENTITY.stored.map(|stored| self.shown(stored)), ..*self }
+    }
+
     fn record_identity(&mut self) {
         self.is_identity = *self == Self { is_identity: self.is_identity, ..Self::default() };
     }

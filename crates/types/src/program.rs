@@ -27,7 +27,7 @@ mod visit;
 pub use call::{LockScope, ProgramCall, ProgramKind, is_staging, key_count};
 pub use references::References;
 pub use stream_reading::StreamReading;
-pub use visit::{CoreView, StandaloneCore, Visit};
+pub use visit::{CoreView, StandaloneCore, Visit, VisitPurpose};
 
 /// A running multi-key command.
 pub trait Program: Debug + Send {

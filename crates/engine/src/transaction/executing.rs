@@ -134,11 +134,7 @@ impl Participant<'_> {
                 Some(plan) => self.rearrange_databases(&plan.databases),
                 None => outcome = self.execute_until(transaction, usize::MAX, now, budget),
             },
-            _ => {
-                if let Some(databases) = transaction.databases_at_last_flush() {
-                    self.rearrange_databases(&databases);
-                }
-            }
+            _ => self.roll_back_swaps(&mut transaction.parts[transaction.due]),
         }
         self.storage.shard.set_change_origin(recorded, transaction.client.number());
         outcome

@@ -5,7 +5,7 @@
 //! locks of its keys. For those that need none, see [`inline`](super::execution).
 
 use super::step::{Step, StepContext};
-use super::{Part, Participant, place_of};
+use super::{Part, Participant, Pause, place_of};
 use crate::quantum;
 use ringlane_coordinator::ClientRef;
 use ringlane_programs::{Keyspace, ProgramRequest};
@@ -15,7 +15,7 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::limit_errors::UNDECLARED_KEY;
-use ringlane_types::program::{CoreView, EventOverride, ProgramContext, StandaloneCore, Visit};
+use ringlane_types::program::{CoreView, EventOverride, ProgramContext, StandaloneCore, Visit, VisitPurpose};
 use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::{Budget, DatabaseMap, ValueType, codec};
 
@@ -195,12 +195,13 @@ impl Keyspace for CoreKeys<'_, '_> {
         look: &mut dyn FnMut(&mut dyn CoreView) -> u32,
     ) -> Result<(), Halt> {
         self.admit_step(Some(visit.core))?;
-        if visit.commits {
+        if visit.purpose != VisitPurpose::Read {
             // Only a transaction logs and keeps the new state of the databases.
             let Access::Locked { parts, .. } = &mut self.access else { return Err(Halt::Turn) };
-            let undo = &mut parts[place_of(parts, visit.core)].undo;
-            if !self.participant.storage.shard.commit(undo, self.budget) {
-                return Err(Halt::Turn);
+            let part = &mut parts[place_of(parts, visit.core)];
+            if visit.purpose == VisitPurpose::Flush {
+                let committed = self.participant.commit_for_flush(part, self.databases, self.budget);
+                committed.map_err(|Pause| Halt::Turn)?;
             }
         }
         let cost = look(self);
@@ -255,6 +256,11 @@ impl StandaloneCore for CoreKeys<'_, '_> {
         let mut order = DatabaseMap::default();
         order.swap(databases.map(|database| self.databases.stored(database)));
         self.participant.rearrange_databases(&order);
+        let Access::Locked { parts, .. } = &mut self.access else {
+            unreachable!("only a transaction visits a core for a swap")
+        };
+        let part = &mut parts[place_of(parts, self.participant.router.core())];
+        part.swaps.get_or_insert_default().by_scripts.rearrange(&order);
     }
 
     fn subscribers(&self, kind: ChannelKind, name: &[u8]) -> usize {

@@ -179,11 +179,6 @@ impl Transaction {
         self.plan.as_ref().map_or(0, |plan| plan.flushes)
     }
 
-    /// Returns the database swaps that the transaction's last flush committed.
-    pub(super) fn databases_at_last_flush(&self) -> Option<DatabaseMap> {
-        Some(self.plan.as_ref()?.databases_at_flush[self.flushes().checked_sub(1)?])
-    }
-
     /// Rewinds the plan to its start.
     pub(super) fn rewind(&mut self) {
         let Some(plan) = &mut self.plan else { return };
@@ -275,9 +270,8 @@ impl Participant<'_> {
                 return Err(Pause);
             }
             if let PlanStep::Flush(databases) = step {
-                if !self.storage.shard.commit(&mut transaction.parts[visited].undo, budget) {
-                    return Err(Pause);
-                }
+                let planned = &plan.databases_at_flush[plan.flushes - usize::from(visited > 0)];
+                self.commit_for_flush(&mut transaction.parts[visited], planned, budget)?;
                 plan.flushes += usize::from(visited == 0);
                 self.flush_now(databases);
             }

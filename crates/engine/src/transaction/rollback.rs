@@ -6,10 +6,10 @@
 
 use super::Participant;
 use super::messages::encoded;
-use super::{OWN, Pause, Transaction, Verdict};
+use super::{OWN, Part, Pause, Transaction, Verdict};
 use crate::storage::Storage;
 use ringlane_shard::UndoLog;
-use ringlane_types::Budget;
+use ringlane_types::{Budget, DatabaseMap};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::limit_errors::LONG_REPLY;
@@ -23,7 +23,17 @@ pub(super) const UNDO_FULL: &[u8] =
 pub(super) const ENTRY_FULL: &[u8] =
     b"-OOM the transaction or script writes too much for the replicated log: nothing was performed\r\n";
 const AFTER_FLUSH: &[u8] =
-    b"-OOM the transaction exceeded a limit: the commands after its last flush were rolled back\r\n";
+    b"-OOM the transaction or script exceeded a limit: the commands after its last flush were rolled back\r\n";
+
+/// What a rollback has to know of the swaps of databases on one core.
+#[derive(Debug, Default)]
+pub(super) struct Swaps {
+    /// The swaps of scripts since the last flush. They apply at once, so a rollback undoes them.
+    pub(super) by_scripts: DatabaseMap,
+    /// The plan's swaps before the last flush, if there was one. A plan's swaps apply at its end,
+    /// so a rollback still has to apply these.
+    before_flush: Option<DatabaseMap>,
+}
 
 /// The only reply of a transaction that is rolled back because of `response`.
 pub(super) fn reason_for_abort<'r>(response: &Response<'r>) -> Response<'r> {
@@ -57,12 +67,12 @@ impl Transaction {
     /// Aborts the transaction. The client gets `reason` as its only reply.
     pub(super) fn abort(&mut self, reason: &Response<'_>) {
         assert_eq!(self.verdict, Verdict::Executed, "only a running transaction is aborted");
-        match self.flushes() {
-            0 => {
-                (self.verdict, self.failure) = (Verdict::Failed, encoded(&reason_for_abort(reason)))
-            }
-            _ => self.fail(AFTER_FLUSH),
+        let mut swaps = self.parts.iter().filter_map(|part| part.swaps.as_deref());
+        if swaps.any(|swaps| swaps.before_flush.is_some()) {
+            return self.fail(AFTER_FLUSH);
         }
+        self.verdict = Verdict::Failed;
+        self.failure = encoded(&reason_for_abort(reason));
     }
 
     /// Accounts for a reply. No more than `estimate_max` bytes were reserved for it.
@@ -89,6 +99,28 @@ impl Storage {
 }
 
 impl Participant<'_> {
+    /// Commits what has executed on this core before a flush, and the `planned` swaps before it.
+    pub(super) fn commit_for_flush(
+        &mut self,
+        part: &mut Part,
+        planned: &DatabaseMap,
+        budget: &mut Budget,
+    ) -> Result<(), Pause> {
+        self.storage.shard.commit(&mut part.undo, budget).then_some(()).ok_or(Pause)?;
+        **part.swaps.get_or_insert_default() =
+            Swaps { by_scripts: DatabaseMap::default(), before_flush: Some(*planned) };
+        Ok(())
+    }
+
+    /// Arranges this core's databases as they were at the transaction's last flush, or its start.
+    pub(super) fn roll_back_swaps(&mut self, part: &mut Part) {
+        if let Some(swaps) = part.swaps.take() {
+            let mut order = swaps.by_scripts.inverse();
+            order.rearrange(&swaps.before_flush.unwrap_or_default());
+            self.rearrange_databases(&order);
+        }
+    }
+
     /// Commits or rolls back the current part.
     pub(super) fn commit_or_roll_back_part(
         &mut self,

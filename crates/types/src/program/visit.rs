@@ -10,8 +10,19 @@ use crate::key::{Database, Databases};
 pub struct Visit {
     /// The core.
     pub core: u32,
-    /// Whether the program flushes or swaps databases there, which commits its earlier writes.
-    pub commits: bool,
+    /// What the program does there.
+    pub purpose: VisitPurpose,
+}
+
+/// What a program does at a core that it visits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VisitPurpose {
+    /// It changes nothing.
+    Read,
+    /// It swaps databases, which can be rolled back.
+    Swap,
+    /// It flushes databases, which commits its earlier writes and swaps.
+    Flush,
 }
 
 /// What a visiting program can do with a core. On a standalone node, keys need the lock on the

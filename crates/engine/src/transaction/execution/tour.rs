@@ -14,7 +14,7 @@ use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::glob::Pattern;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::limit_errors::LONG_REPLY;
-use ringlane_types::program::{CoreView, Program, ProgramContext, ProgramStep, Visit};
+use ringlane_types::program::{CoreView, Program, ProgramContext, ProgramStep, Visit, VisitPurpose};
 use ringlane_types::request::Response;
 use ringlane_types::scan_cursor::KeyCursor;
 
@@ -192,8 +192,12 @@ impl Program for Tour {
                 DataWriter(&mut self.bytes).error(LONG_REPLY);
             }
             Some(&core) if !self.has_enough() => {
-                let commits = matches!(self.task, Task::Flush(_) | Task::Swap(_));
-                return ProgramStep::Visit(Visit { core, commits });
+                let purpose = match self.task {
+                    Task::Flush(_) => VisitPurpose::Flush,
+                    Task::Swap(_) => VisitPurpose::Swap,
+                    _ => VisitPurpose::Read,
+                };
+                return ProgramStep::Visit(Visit { core, purpose });
             }
             // Only KEYS outside a transaction starts with less than the maximum.
             _ if self.dropped_bytes > 0 => {
