@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use ringlane_harness::resp::command;
 use ringlane_harness::{Client, Noise, Receive, Server};
 
+use crate::rollback::run;
+
 /// The next message for a subscriber in version 2 of the protocol: its words.
 fn message(client: &mut Client) -> Vec<String> {
     let count = client.line();
@@ -201,6 +203,53 @@ fn commands_are_told_by_what_they_have_done() {
         client.send(&command(&Vec::from_iter(line.split(' '))));
         for event in events.split_whitespace() {
             assert_eq!(message(&mut reported)[3], event, "{line}");
+        }
+    }
+}
+
+/// The events of `key` that `line` causes.
+fn events_of(line: &str, client: &mut Client, reported: &mut Client) -> String {
+    assert!(!run(client, line).starts_with('-'), "{line:.40}");
+    run(client, "PUBLISH __keyspace@0__:key end");
+    let events = std::iter::repeat_with(|| message(reported).remove(3));
+    Vec::from_iter(events.take_while(|event| event != "end")).join(" ")
+}
+
+#[test]
+fn the_events_of_a_command_do_not_depend_on_the_size_of_its_collection() {
+    let server = Server::start(&["-t", "2", "--notify-keyspace-events", "KAn"]);
+    let reported = &mut subscriber(&server, &["__keyspace@0__:key"]);
+    let client = &mut server.connect();
+    for size in [1, 128, 129, 300, 5000] {
+        let list = |form: &str| {
+            let element = |number: usize| form.replace('#', &format!("member{number:06}"));
+            Vec::from_iter((0..size).map(element)).join(" ")
+        };
+        let expand = |line: &str| {
+            let line = line.replace("SCORED", &list("0 #")).replace("PAIRS", &list("# v"));
+            line.replace("NAMES", &list("#")).replace("SIZE", &size.to_string())
+        };
+        for (fill, line, events) in [
+            ("SADD key NAMES", "SPOP key SIZE", "spop del"),
+            ("SADD key NAMES", "SREM key NAMES", "srem del"),
+            ("SADD key NAMES", "SREM key NAMES NAMES", "srem del"),
+            ("SADD key NAMES", "SUNIONSTORE key key other", "sunionstore"),
+            ("SADD key NAMES", "SDIFFSTORE key key key", "del"),
+            ("ZADD key SCORED", "ZPOPMIN key SIZE", "zpopmin del"),
+            ("ZADD key SCORED", "ZMPOP 1 key MAX COUNT SIZE", "zpopmax del"),
+            ("ZADD key SCORED", "ZREM key NAMES", "zrem del"),
+            ("ZADD key SCORED", "ZREMRANGEBYSCORE key 0 0", "zremrangebyscore del"),
+            ("ZADD key SCORED", "ZRANGESTORE key key 0 -1", "zrangestore"),
+            ("HSET key PAIRS", "HDEL key NAMES", "hdel del"),
+            ("HSET key PAIRS", "HGETDEL key FIELDS SIZE NAMES", "hdel del"),
+            ("RPUSH key NAMES", "LPOP key SIZE", "lpop del"),
+            ("RPUSH key NAMES", "LTRIM key 1 0", "ltrim del"),
+            ("RPUSH key NAMES", "SORT key ALPHA STORE key", "sortstore"),
+        ] {
+            let created = format!("new {}", fill[..fill.find(' ').unwrap()].to_lowercase());
+            assert_eq!(events_of(&expand(fill), client, reported), created, "{fill}: {size}");
+            assert_eq!(events_of(&expand(line), client, reported), events, "{line}: {size}");
+            events_of("DEL key", client, reported);
         }
     }
 }

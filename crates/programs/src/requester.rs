@@ -270,9 +270,10 @@ impl Requester {
     }
 
     /// Removes a key.
-    pub(crate) fn delete(&mut self, key: &[u8], reported: EventOverride) -> Step {
+    pub(crate) fn delete(&mut self, key: &[u8], reported: EventOverride) -> Step<bool> {
         self.has_changed = true;
-        self.ask(key, Wish::Delete, reported, |_| {}).map(drop)
+        let reply = self.ask(key, Wish::Delete, reported, |_| {})?;
+        Ok(!matches!(reply, Reply::Missing))
     }
 
     fn ask(
@@ -320,9 +321,8 @@ impl Requester {
                 _ => Reply::Bytes(data.0.to_vec()),
             }),
             Response::Hit(hit) => Ok(Reply::Bytes(hit.value.to_vec())),
-            Response::Miss | Response::NotFound | Response::Deleted | Response::Stored { .. } => {
-                Ok(Reply::Missing)
-            }
+            Response::Deleted => Ok(Reply::Count(1)),
+            Response::Miss | Response::NotFound | Response::Stored { .. } => Ok(Reply::Missing),
             Response::WrongType => Ok(Reply::WrongType),
             Response::ReplyTooLarge { .. } => Ok(Reply::TooLarge),
             failure => Err(Stop::failed(failure)),

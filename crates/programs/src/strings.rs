@@ -132,7 +132,7 @@ impl Work for BitOp {
             return Ok(());
         }
         match self.result_bytes {
-            0 => requester.delete(&self.target, EventOverride::AsUsual)?,
+            0 => _ = requester.delete(&self.target, EventOverride::AsUsual)?,
             _ => requester.set(&self.target.clone(), || self.take_result())?,
         }
         Err(Stop::count(self.result_bytes))

@@ -28,6 +28,8 @@ pub(crate) struct Target {
     event: KeyEvent,
     /// The key that batches are added to, once it is ready for them.
     open: Option<Vec<u8>>,
+    /// Whether the destination key had a value, so that it is not reported as new.
+    replaces: bool,
     batches: usize,
     count: usize,
     /// The copy from the staging key to the destination key.
@@ -45,8 +47,17 @@ impl Target {
     }
 
     fn new(key: &[u8], value_type: ValueType, event: KeyEvent) -> Self {
-        let (key, staging, open, copying) = (key.to_vec(), None, None, None);
-        Self { key, staging, value_type, event, open, batches: 0, count: 0, copying }
+        Self {
+            key: key.to_vec(),
+            staging: None,
+            value_type,
+            event,
+            open: None,
+            replaces: false,
+            batches: 0,
+            count: 0,
+            copying: None,
+        }
     }
 
     /// Returns the target's scores for the members in `batch`; all `None` before the first batch.
@@ -75,7 +86,10 @@ impl Target {
             let key = match self.staging.as_ref().filter(|_| !all_is_read) {
                 Some(staging) if requester.exists(staging)? => return Err(STAGING_TAKEN),
                 Some(staging) => staging,
-                None => requester.delete(&self.key, EventOverride::Not).map(|()| &self.key)?,
+                None => {
+                    self.replaces = requester.delete(&self.key, EventOverride::Not)?;
+                    &self.key
+                }
             };
             requester.has_changed = true;
             requester.unfinished.push(key.clone());
@@ -87,8 +101,11 @@ impl Target {
             ValueType::Set => KeyCommand::SAdd,
             _ => KeyCommand::ZAdd,
         };
-        let is_first = self.batches == 0 && *key == self.key;
-        let reported = if is_first { EventOverride::As(self.event) } else { EventOverride::Not };
+        let reported = match self.batches == 0 && *key == self.key {
+            true if self.replaces => EventOverride::Only(self.event),
+            true => EventOverride::As(self.event),
+            false => EventOverride::Not,
+        };
         let reply = requester.call_within(key, function, ReplyLimit::FULL, reported, |words| {
             for Element { name, score } in batch {
                 if function == KeyCommand::ZAdd {

@@ -29,6 +29,7 @@ use ringlane_types::command::Access;
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::KeyBuf;
+use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::EventOverride;
 use ringlane_types::request::{ItemRef, NEEDS_SLICES, Request, Response};
 use ringlane_types::time::{Deadline, Instant};
@@ -221,7 +222,7 @@ impl Shard {
             let refusal = observers.begin_reading(head, rest, now, scratch, items).err();
             return Response::Data(EncodedResp(refusal.unwrap_or(&scratch.reply)));
         }
-        self.name_event(&long, has_elements);
+        self.name_event(&long, head.is_some(), has_elements);
         self.allocator.drain_inline(now, &mut keyspace!(self));
         self.items.end_change();
         if !is_kept {
@@ -238,10 +239,13 @@ impl Shard {
 
     /// Passes on a slice's choice of its keyspace event.
     #[inline(always)]
-    fn name_event(&mut self, long: &Continuation, has_elements: bool) {
-        // An earlier slice has already notified clients.
-        let is_reported = long.has_changed && has_elements;
-        let reported = if is_reported { EventOverride::Not } else { long.progress.reported };
+    fn name_event(&mut self, long: &Continuation, had_elements: bool, has_elements: bool) {
+        // If an earlier slice has made changes, it has reported the command's own event.
+        let reported = match long.has_changed {
+            true if has_elements => EventOverride::Not,
+            true if had_elements => EventOverride::Only(KeyEvent::Deleted),
+            _ => long.progress.reported,
+        };
         if reported != EventOverride::AsUsual {
             self.observers.notify_request(reported);
         }
