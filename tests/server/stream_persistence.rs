@@ -38,3 +38,18 @@ fn entries_and_the_last_id_survive_in_the_log_and_in_a_snapshot() {
     stop(server);
     check(&start());
 }
+
+#[test]
+fn the_lag_of_a_group_leaves_out_entries_that_were_trimmed_unread() {
+    let server = crate::scripting::start(&[]);
+    let client = &mut server.connect();
+    let mut run = |line: &str| crate::rollback::run(client, line);
+    (1..=9).for_each(|id| _ = run(&format!("XADD jobs {id} n 1")));
+    run("XGROUP CREATE jobs workers 0");
+    run("XREADGROUP GROUP workers a COUNT 1 NOACK STREAMS jobs >");
+    for (kept, lag) in [(9, 8), (8, 8), (3, 3), (0, 0)] {
+        run(&format!("XTRIM jobs MAXLEN {kept}"));
+        let groups = run("XINFO GROUPS jobs");
+        assert!(groups.ends_with(&format!("lag :{lag}")), "{kept} entries: {groups}");
+    }
+}

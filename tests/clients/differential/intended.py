@@ -102,7 +102,10 @@ def rounded_deadlines(exchange: Exchange) -> None:
 
 
 def known_lag(exchange: Exchange) -> None:
-    """XINFO: a group before all entries and deletions lags by the stream's length in Redis 7.4. Valkey may say nil."""
+    """XINFO: a group before all entries and deletions lags by the stream's length in Redis 7.4.
+
+    Valkey may say nil, or count the entries that were trimmed before the group read them.
+    """
     if exchange.name not in ("XINFO GROUPS", "XINFO STREAM") or is_a("error", exchange.expected):
         return
 
@@ -115,11 +118,15 @@ def known_lag(exchange: Exchange) -> None:
 
     def with_lag(part: Reply) -> Reply:
         group = fields(part)
-        if not {b"name", b"last-delivered-id"} <= group.keys() or group.get(b"lag") is not None:
+        if not {b"name", b"last-delivered-id"} <= group.keys():
             return part
         stream = fields(exchange.valkey.call("XINFO", "STREAM", exchange.words[2]))
         behind = max(numbers(group[b"last-delivered-id"]), numbers(stream[b"max-deleted-entry-id"]))
-        if behind >= numbers(stream[b"recorded-first-entry-id"]):
+        if stream[b"length"] == 0:
+            is_passed = numbers(group[b"last-delivered-id"]) < numbers(stream[b"last-generated-id"])
+        else:
+            is_passed = behind < numbers(stream[b"recorded-first-entry-id"])
+        if not is_passed:
             return part
         group[b"lag"] = stream[b"length"]
         entries = [list(entry) for entry in group.items()]

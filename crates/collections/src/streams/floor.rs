@@ -86,7 +86,9 @@ impl History {
 
     /// The `lag` of a group that has delivered up to `last`.
     pub(super) fn lag(self, read: Option<i64>, last: StreamId) -> Option<i64> {
-        let read = read.filter(|_| self.added > 0 && !self.has_gap_from(last));
+        // Entries that were trimmed before the group read them are not in its count.
+        let is_passed = last < if self.length == 0 { self.last } else { self.first };
+        let read = read.filter(|_| self.added > 0 && !is_passed && !self.has_gap_from(last));
         Some(self.added - read.or_else(|| self.added_up_to(last))?)
     }
 }
