@@ -1,6 +1,6 @@
 //! Tests that a transaction or script that hits a limit is rolled back on every core and on disk.
 
-use ringlane_harness::{Client, Server, scratch_dir};
+use ringlane_harness::{Client, Server, resp, scratch_dir};
 
 use crate::scripting::{ask, start};
 
@@ -316,4 +316,65 @@ fn a_limit_undoes_the_swaps_of_a_script_back_to_its_last_flush() {
     server.signal("KILL");
     server.ended();
     assert_eq!(names(&mut start(&flags).connect()), "b c a");
+}
+
+/// A use of each write that Redis runs on a full node. `#` is a tag, and `%` another.
+const WRITES_WHEN_FULL: &str = "BLMPOP 1 1 #list LEFT; BLPOP #list 1; BRPOP #list 1; \
+    BZMPOP 1 1 #ranks MIN; BZPOPMAX #ranks 1; BZPOPMIN #ranks 1; DEL #a; DELEX #b; DELIFEQ #c 1; \
+    EXPIRE #list 900; EXPIREAT #set 4000000000; GEORADIUS #ranks 0 0 1 m; \
+    GEORADIUSBYMEMBER #ranks 20 1 m; GETDEL #d; GETEX #e EX 900; HDEL #hash 1; \
+    HEXPIRE #hash 900 FIELDS 1 2; HEXPIREAT #hash 4000000000 FIELDS 1 3; HGETDEL #hash FIELDS 1 4; \
+    HGETEX #hash EX 900 FIELDS 1 5; HPERSIST #hash FIELDS 1 2; HPEXPIRE #hash 900000 FIELDS 1 6; \
+    HPEXPIREAT #hash 4000000000000 FIELDS 1 7; LMPOP 1 #list LEFT; LPOP #list; LREM #list 1 20; \
+    LTRIM #list 1 -1; MOVE #f 1; PERSIST #list; PEXPIRE #hash 900000; \
+    PEXPIREAT #ranks 4000000000000; RENAME #g %G; RENAMENX #h %H; RPOP #list; SMOVE #set %done 1; \
+    SPOP #set; SREM #set 2; UNLINK #i; XREADGROUP GROUP g c COUNT 5 STREAMS #log >; XACK #log g 1; \
+    XACKDEL #log g IDS 1 2; XAUTOCLAIM #log g d 0 3 COUNT 1; XCLAIM #log g d 0 4; XDEL #log 9; \
+    XDELEX #log IDS 1 10; XGROUP DELCONSUMER #log g c; XGROUP SETID #log g 0; \
+    XGROUP DESTROY #log g; XTRIM #log MAXLEN 9; ZMPOP 1 #ranks MIN; ZPOPMAX #ranks; ZPOPMIN #ranks; \
+    ZREM #ranks 10; ZREMRANGEBYLEX #ranks [11 [11; ZREMRANGEBYRANK #ranks 0 0; \
+    ZREMRANGEBYSCORE #ranks 12 12; EVAL return(redis.call('RENAME',KEYS[1],KEYS[2])) 2 #j %J";
+
+/// Fills the node with strings of `bytes`, until it refuses 200 in a row.
+fn fill_with_strings(client: &mut Client, bytes: usize, next: &mut usize) {
+    let value = "x".repeat(bytes);
+    loop {
+        let set = |number| resp::command(&["SET", &format!("{number:07}"), &value]);
+        client.send(&Vec::from_iter((*next..*next + 200).flat_map(set)));
+        *next += 200;
+        if (0..200).filter(|_| client.line() == "+OK").count() == 0 {
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_full_node_runs_every_write_that_is_not_marked_denyoom() {
+    let server = start(&["-m", "16", "--eviction", "none"]);
+    let client = &mut server.connect();
+    for name in run(client, "COMMAND LIST").split(' ') {
+        let flags = ask(client, &["COMMAND", "INFO", name]);
+        let is_due = flags.contains("+write") && !flags.contains("+denyoom");
+        let start = format!("{} ", name.to_uppercase().replace('|', " "));
+        let is_tried = WRITES_WHEN_FULL.split("; ").any(|line| line.starts_with(&start));
+        assert!(!is_due || is_tried || matches!(name, "evalsha" | "fcall"), "{name} is not tried");
+    }
+    let value = "x".repeat(100);
+    for tag in TAGS {
+        ('a'..='j').for_each(|key| _ = run(client, &format!("SET {tag}{key} {value}")));
+        for number in 1..=40 {
+            let adds = "RPUSH #list N; SADD #set N; ZADD #ranks N N; HSET #hash N 1; XADD #log N a 1";
+            exec(client, &adds.replace('#', tag).replace('N', &number.to_string()));
+        }
+        run(client, &format!("XGROUP CREATE {tag}log g 0"));
+    }
+    let mut next = 0;
+    for (tag, other) in TAGS.into_iter().zip(TAGS.into_iter().cycle().skip(1)) {
+        for line in WRITES_WHEN_FULL.split("; ") {
+            [100, 1].into_iter().for_each(|bytes| fill_with_strings(client, bytes, &mut next));
+            let line = line.replace('#', tag).replace('%', other);
+            let reply = run(client, &line);
+            assert!(!reply.starts_with('-'), "{line}: {reply}");
+        }
+    }
 }

@@ -519,6 +519,10 @@ impl Copying {
 }
 
 impl Program for Copying {
+    fn only_moves(&self) -> bool {
+        self.moves
+    }
+
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
         if let Some(millis) = self.ttl.take() {
             self.deadline = Deadline::from_ttl_millis(millis, context.now);

@@ -76,6 +76,8 @@ pub struct ProgramRequest<'r> {
     pub counts_reads: bool,
     /// Whether a write counts as one change with the previous write.
     pub completes_change: bool,
+    /// Whether its command frees as much as the request adds: see [`Program::only_moves`].
+    pub only_moves: bool,
 }
 
 /// How a run has ended.
@@ -123,7 +125,9 @@ impl Executor {
         }
         if let Some((event, completes_change)) = self.pending {
             let request = codec::decode_request(&self.request).expect(ENCODED);
-            let request = ProgramRequest { request, event, counts_reads, completes_change };
+            let only_moves = program.only_moves();
+            let request =
+                ProgramRequest { request, event, counts_reads, completes_change, only_moves };
             self.response.clear();
             keyspace.execute(&request, &mut self.response)?;
             self.pending = None;
@@ -137,6 +141,7 @@ impl Executor {
             keyspace.admit_step(program.home())?;
             let context = keyspace.context();
             self.response.clear();
+            let only_moves = program.only_moves();
             match program.next(&context) {
                 ProgramStep::Worked(requests) => keyspace.spend(requests.max(1)),
                 ProgramStep::Visit(visit) => self.visit = Some(visit),
@@ -162,7 +167,7 @@ impl Executor {
                     let database = database.unwrap_or(self.database);
                     let hash = keyspace.hash(Key { database, bytes: key });
                     let request = Request { key, hash, operation };
-                    let asked = ProgramRequest { request, event, counts_reads, completes_change };
+                    let asked = ProgramRequest { request, event, counts_reads, completes_change, only_moves };
                     if let Err(stop) = keyspace.execute(&asked, &mut self.response) {
                         self.request.resize(codec::encoded_request_bytes(&request), 0);
                         codec::encode_request(&request, &mut self.request);

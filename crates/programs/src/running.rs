@@ -121,4 +121,8 @@ impl Program for Running {
     fn replied(&mut self, response: &Response<'_>) {
         self.requester().take(response);
     }
+
+    fn only_moves(&self) -> bool {
+        self.kind == ProgramKind::SMove
+    }
 }

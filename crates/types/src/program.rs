@@ -47,6 +47,11 @@ pub trait Program: Debug + Send {
         false
     }
 
+    /// Whether its present command only moves data, and so may run on a full node.
+    fn only_moves(&self) -> bool {
+        false
+    }
+
     /// Whether `reply` means that the program hit a limit. Its transaction is then rolled back.
     fn is_aborted(&self, reply: &Response<'_>) -> bool {
         crate::limit_errors::reports_limit(reply)

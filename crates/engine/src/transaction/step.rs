@@ -6,7 +6,7 @@ use ringlane_coordinator::ClientRef;
 use ringlane_programs::ProgramRequest;
 use ringlane_shard::{Continuation, Overdraft, UndoLog};
 use ringlane_types::limit_errors::allows_long_reply;
-use ringlane_types::request::{NEEDS_SLICES, Operation, Request, Response};
+use ringlane_types::request::{NEEDS_SLICES, Operation, Response};
 use ringlane_types::time::Instant;
 
 /// The circumstances in which a request executes.
@@ -43,7 +43,7 @@ impl Storage {
             self.shard.lend_call(state);
         }
         if let Some(undo) = undo {
-            self.prepare_undo(undo, &asked.request, now);
+            self.prepare_undo(undo, asked, now);
         }
         self.shard.count_reads(asked.counts_reads);
         let mut yields = false;
@@ -71,11 +71,13 @@ impl Storage {
     }
 
     /// Saves what a write replaces, and raises the limits that a rollback makes safe to exceed.
-    fn prepare_undo(&mut self, undo: &mut UndoLog, request: &Request<'_>, now: Instant) {
+    fn prepare_undo(&mut self, undo: &mut UndoLog, asked: &ProgramRequest<'_>, now: Instant) {
+        let request = &asked.request;
         if request.operation.may_change() {
             self.shard.save_for_undo(undo, request, now);
             self.shard.allow_overdraft(*undo.overdraft.get_or_insert_with(|| {
-                if request.operation.may_grow() { Overdraft::None } else { Overdraft::Transaction }
+                let grows = request.operation.may_grow() && !asked.only_moves;
+ if grows { Overdraft::None } else { Overdraft::Transaction }
             }));
         }
         if let Operation::Call(call) = &request.operation

@@ -67,6 +67,7 @@ impl<'k, O: Outbox> MoveKeys for KeysAtHand<'k, O> {
             event: EventOverride::AsUsual,
             counts_reads: false,
             completes_change: role == MoveRole::CompletesChange,
+            only_moves: false,
         };
         let mut result = None;
         let reply = |response: &Response<'_>| match response {

@@ -382,6 +382,7 @@ impl Engine {
                 event: EventOverride::AsUsual,
                 counts_reads: true,
                 completes_change: false,
+                only_moves: false,
             };
             let engine = self.or_neighbour(*owner, outbox);
             let log = may_roll_back.then_some(&mut *undo);

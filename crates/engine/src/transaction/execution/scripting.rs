@@ -266,6 +266,10 @@ impl Program for InlineScript<'_> {
         true
     }
 
+    fn only_moves(&self) -> bool {
+        self.runner.only_moves()
+    }
+
     fn is_aborted(&self, _: &Response<'_>) -> bool {
         self.runner.is_aborted()
     }
@@ -344,6 +348,10 @@ impl Program for ScriptProgram {
 
     fn counts_reads(&self) -> bool {
         true
+    }
+
+    fn only_moves(&self) -> bool {
+        self.lent.runner.as_ref().is_some_and(|runner| runner.only_moves())
     }
 
     fn is_aborted(&self, _: &Response<'_>) -> bool {

@@ -225,6 +225,11 @@ impl Runner {
         self.run.is_done()
     }
 
+    /// As [`Program::only_moves`].
+    pub(crate) fn only_moves(&self) -> bool {
+        self.nested.as_ref().is_some_and(|nested| nested.only_moves())
+    }
+
     /// Whether the finished script has met a limit, so that its writes must be rolled back.
     pub(crate) fn is_aborted(&self) -> bool {
         self.is_aborted
