@@ -158,16 +158,17 @@ impl Slab {
         taken > 0
     }
 
-    /// Prepares for the next piece of a value of `bytes`. If that is too long for the shard's own
-    /// items to make space, it goes on credit.
+    /// Prepares for the next piece of a value of `bytes`, which may exceed the usual credit by its
+    /// length. It borrows from much colder shards, or from any if it is too long for the shard's
+    /// own items to make space.
     pub fn borrow_for_piece(&mut self, bytes: usize) {
-        let extra_pages = (bytes >> self.page_shift) as u32;
-        if !self.has_free_pages() && 4 * extra_pages > self.pages_max.min(self.share_pages) {
-            self.borrow_for_write(Some(Credit {
-                extra_pages: 2 * extra_pages,
-                ..Credit::FROM_ANY
-            }));
-        }
+        let pages = (bytes >> self.page_shift) as u32;
+        let Some(loan) = self.loan().filter(|_| pages > 0 && !self.has_free_pages()) else {
+            return;
+        };
+        let is_too_long = 4 * pages > self.pages_max.min(self.share_pages);
+        let before = if is_too_long { LastUse::NOTHING } else { loan.credit_before };
+        self.borrow_for_write(Some(Credit { before, extra_pages: 2 * pages }));
     }
 
     /// Whether `pages` are free, if necessary after borrowing them from an ample pool.

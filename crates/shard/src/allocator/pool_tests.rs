@@ -142,6 +142,30 @@ fn a_growing_list_displaces_the_idle_keys_of_all_shards() {
 }
 
 #[test]
+fn values_of_any_size_displace_the_idle_keys_of_another_shard() {
+    let deadline = Deadline::at(Instant::from_millis(1_700_009_000_000));
+    for eviction in [Eviction::Adaptive, Eviction::VolatileLru] {
+        for bytes in [700_000, 1_500_000, 3_000_000, 5_000_000] {
+            let mut node = Node::new(2, 32 * MIB, eviction);
+            for number in 0..9000 {
+                let store = Store { deadline, ..Store::set(&[b'v'; 4000]) };
+                node.ask(0, &number.to_string(), Operation::Store(store));
+            }
+            node.idle(10);
+            let keys = Vec::from_iter((0..20_000_000 / bytes).map(|it| format!("long{it}")));
+            for key in &keys {
+                node.now = node.now.after(Duration::from_millis(20));
+                assert!(node.set(1, key, bytes), "{eviction:?}: {bytes} bytes are refused");
+                assert!((0..1_000_000).any(|_| !node.turn()));
+            }
+            let lost = keys.iter().filter(|key| !node.has(1, key)).count();
+            assert_eq!(lost, 0, "{eviction:?}: values of {bytes} bytes");
+            node.assert_within_limit();
+        }
+    }
+}
+
+#[test]
 fn equally_used_shards_keep_equal_parts() {
     let mut node = Node::new(4, 32 * MIB, Eviction::Adaptive);
     for number in 0..100_000 {
