@@ -67,7 +67,8 @@ const IMPURE: [(&str, &str); 22] = [
 ];
 
 /// Files that may hold unsafe code: each opens its fence with `#![allow(unsafe_code)]`.
-const UNSAFE_ALLOWED: [&str; 25] = [
+const UNSAFE_ALLOWED: [&str; 26] = [
+    "crates/functions/src/population.rs",
     "crates/scripts/src/lua/exit.rs",
     "crates/scripts/src/lua/fiber.rs",
     "crates/scripts/src/lua/heap.rs",

@@ -184,19 +184,13 @@ pub(super) fn bit_count(
     Ok(Change::Nothing)
 }
 
-/// Counts the set bits in `bits`: eight bytes at a time, then subtracts the unselected bits.
+/// Counts the set bits in `bits`: those of whole bytes, less the unselected bits.
 fn ones(value: &Value<'_>, bits: std::ops::Range<usize>) -> i64 {
     if bits.is_empty() {
         return 0;
     }
     let (first, last) = (bits.start / 8, bits.end.div_ceil(8) - 1);
-    let all = slice(value, first, last + 1).map(|part| {
-        let (words, rest) = part.as_chunks::<8>();
-        // Separate sums for words and bytes let the compiler vectorize the count.
-        let words: u64 =
-            words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
-        words as i64 + rest.iter().map(|byte| i64::from(byte.count_ones())).sum::<i64>()
-    });
+    let all = slice(value, first, last + 1).map(|part| crate::population::count_ones(part) as i64);
     let unselected = [8 * first..bits.start, bits.end..8 * (last + 1)];
     let unselected = unselected.into_iter().flat_map(|bits| masked(value, bits));
     all.sum::<i64>()

@@ -27,6 +27,7 @@ mod decimal;
 mod expiry;
 mod hyperloglog;
 mod incr_ex;
+mod population;
 mod row_fields;
 mod strings;
 mod subsequence;
