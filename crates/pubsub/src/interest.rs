@@ -12,9 +12,11 @@ pub const PATTERNS_SLOT: usize = 1024;
 pub const TRACKERS_SLOT: usize = PATTERNS_SLOT + 1;
 /// The slot of subscribers that may receive keyspace notifications.
 pub const LISTENERS_SLOT: usize = TRACKERS_SLOT + 1;
+/// The slot of those among them that may hear of commands, and not only of expiry and eviction.
+pub const COMMAND_LISTENERS_SLOT: usize = LISTENERS_SLOT + 1;
 /// Not a subscription: the core has more key-change notifications for its subscribers than it can
 /// deliver at once.
-pub const BEHIND_SLOT: usize = LISTENERS_SLOT + 1;
+pub const BEHIND_SLOT: usize = COMMAND_LISTENERS_SLOT + 1;
 
 /// Number of slots.
 pub const INTEREST_SLOTS: usize = BEHIND_SLOT + 1;

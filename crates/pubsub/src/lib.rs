@@ -37,7 +37,7 @@ mod tracking;
 pub use changed_keys::{ChangeOrigin, ChangedKey, ChangedKeys};
 pub use frame::{invalidated_key, is_invalidation};
 pub use interest::{
-    BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT, slot_of,
+    BEHIND_SLOT, COMMAND_LISTENERS_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT, slot_of,
 };
 pub use redirects::Redirected;
 use redirects::Redirects;
@@ -162,6 +162,8 @@ struct Subscriber {
     is_tracking: bool,
     /// Whether any subscription may match keyspace notifications.
     hears_of_keys: bool,
+    /// Whether any may match those of commands.
+    hears_of_commands: bool,
     /// Whether the subscriber expects keyspace notifications only for the slots of this node.
     is_per_node: bool,
     /// Whether the subscriber is a client of the Sentinel port.

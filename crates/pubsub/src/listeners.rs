@@ -1,11 +1,16 @@
 //! Tracks keyspace-notification subscribers, so that no events are built when there are none.
 
-use crate::interest::LISTENERS_SLOT;
+use crate::interest::{COMMAND_LISTENERS_SLOT, LISTENERS_SLOT};
 use crate::{Audience, PubSub, SubscriberId};
 use ringlane_types::channel::ChannelKind;
 
 /// The prefix of Redis' keyspace notification channels.
 const KEY_CHANNELS: &[u8] = b"__key";
+
+/// Whether a channel or pattern can only match the events of expiry or eviction.
+fn is_about_removals(name: &[u8]) -> bool {
+    name.starts_with(b"__keyevent@") && (name.ends_with(b":expired") || name.ends_with(b":evicted"))
+}
 
 impl PubSub {
     /// Sets an additional channel that reports changed keys.
@@ -45,6 +50,10 @@ impl PubSub {
             self.cluster_listeners += usize::from(!subscriber.is_per_node);
             self.table.interest.gain(LISTENERS_SLOT);
         }
+        if hears && !subscriber.hears_of_commands && !is_about_removals(name) {
+            subscriber.hears_of_commands = true;
+            self.table.interest.gain(COMMAND_LISTENERS_SLOT);
+        }
     }
 
     /// Unmarks a listener that leaves.
@@ -53,6 +62,9 @@ impl PubSub {
         if std::mem::take(&mut subscriber.hears_of_keys) {
             self.cluster_listeners -= usize::from(!subscriber.is_per_node);
             self.table.interest.lose(LISTENERS_SLOT);
+        }
+        if std::mem::take(&mut subscriber.hears_of_commands) {
+            self.table.interest.lose(COMMAND_LISTENERS_SLOT);
         }
     }
 
@@ -72,6 +84,24 @@ impl PubSub {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_subscriber_to_expiry_and_eviction_hears_of_no_commands() {
+        let mut pubsub = PubSub::default();
+        let id = pubsub.join(5);
+        for (kind, name, begins_to_hear) in [
+            (ChannelKind::Channel, "__keyevent@0__:expired", false),
+            (ChannelKind::Pattern, "__keyevent@*__:evicted", false),
+            (ChannelKind::Channel, "__keyspace@0__:jobs:expired", true),
+        ] {
+            pubsub.subscribe(id, kind, name.as_bytes()).expect("room");
+            let slots = Vec::from_iter(std::iter::from_fn(|| pubsub.next_change()));
+            assert_eq!(slots.contains(&(COMMAND_LISTENERS_SLOT, true)), begins_to_hear, "{name}");
+        }
+        pubsub.leave(id);
+        let slots = Vec::from_iter(std::iter::from_fn(|| pubsub.next_change()));
+        assert!(slots.contains(&(COMMAND_LISTENERS_SLOT, false)));
+    }
 
     #[test]
     fn who_may_hear_of_keys_is_known() {

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use ringlane_engine::EventLists;
-use ringlane_pubsub::{BEHIND_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT};
+use ringlane_pubsub::{BEHIND_SLOT, COMMAND_LISTENERS_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT};
 
 /// The slots that every turn checks for the whole node.
-const COUNTED_SLOTS: [usize; 3] = [TRACKERS_SLOT, LISTENERS_SLOT, BEHIND_SLOT];
+const COUNTED_SLOTS: [usize; 4] = [TRACKERS_SLOT, LISTENERS_SLOT, COMMAND_LISTENERS_SLOT, BEHIND_SLOT];
 
 /// The interests of all cores.
 #[derive(Debug)]
@@ -56,14 +56,21 @@ impl Interests {
     /// Whether any core [wants changes](Interest::wants_changes).
     #[inline]
     pub(super) fn want_changes(&self, events: bool) -> bool {
-        let [trackers, listeners, _] = &self.counts;
+        let [trackers, listeners, ..] = &self.counts;
         trackers.load(Ordering::Acquire) > 0 || events && listeners.load(Ordering::Acquire) > 0
     }
 
     /// Whether any core has subscribers to keyspace notifications.
     #[inline]
     pub(crate) fn have_listeners(&self) -> bool {
-        let [_, listeners, _] = &self.counts;
+        let [_, listeners, ..] = &self.counts;
+        listeners.load(Ordering::Acquire) > 0
+    }
+
+    /// Whether any of those subscribers may hear of commands.
+    #[inline]
+    pub(crate) fn have_command_listeners(&self) -> bool {
+        let [.., listeners, _] = &self.counts;
         listeners.load(Ordering::Acquire) > 0
     }
 
