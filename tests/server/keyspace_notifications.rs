@@ -253,3 +253,15 @@ fn the_events_of_a_command_do_not_depend_on_the_size_of_its_collection() {
         }
     }
 }
+
+#[test]
+fn a_key_expires_before_the_write_that_finds_it_expired() {
+    let server = Server::start(&["-t", "2", "--notify-keyspace-events", "K$x"]);
+    let reported = &mut subscriber(&server, &["__keyspace@0__:key"]);
+    let client = &mut server.connect();
+    for (line, events) in [("INCR key", "set expired incrby"), ("SET key 2", "set expired set")] {
+        run(client, "SET key 1 PX 20");
+        std::thread::sleep(Duration::from_millis(25));
+        assert_eq!(events_of(line, client, reported), events);
+    }
+}

@@ -502,6 +502,11 @@ impl Shard {
         self.observers.notify_changes(from, reported);
     }
 
+    /// Reports the requests after the first `from` as changes, even if they have left the version as it was.
+    pub fn confirm_changes(&mut self, from: usize) {
+        self.observers.confirm_changes(from);
+    }
+
     /// Sets whether writes are rejected with
     /// [`Response::Unlogged`](ringlane_types::request::Response::Unlogged) instead of
     /// being executed.

@@ -72,6 +72,53 @@ fn each_event_arrives_once_under_the_name_of_its_command() {
 }
 
 #[test]
+fn each_write_of_a_transaction_or_script_is_announced_once() {
+    let script = "EVAL redis.call('incr',KEYS[1])redis.call('incr',KEYS[1])redis.call('del',KEYS[2]) 2 # {#}";
+    for mut cluster in clusters() {
+        let mut subscriber = subscribe(&mut cluster, 0);
+        let mut client = Connection::open(&mut cluster.simulation, 1, 1).unwrap();
+        for key in 0..KEYS {
+            let lines = "MULTI; RPUSH # 1; RPUSH # 2; LPOP #; LREM # 0 7; DEL #; SET # 1; INCR #; EXEC";
+            for line in lines.split("; ").chain([script]) {
+                let command = words(&line.replace('#', &key.to_string()));
+                client.call(&mut cluster.simulation, &[command]).unwrap();
+            }
+        }
+        let expected = "rpush rpush lpop del set incrby incrby incrby ".to_owned();
+        assert_eq!(heard(&mut cluster, &mut subscriber), Some(vec![expected; KEYS]));
+    }
+}
+
+#[test]
+fn a_key_that_is_overwritten_just_after_its_deadline_has_expired() {
+    for mut cluster in clusters() {
+        let mut subscriber = subscribe(&mut cluster, 0);
+        for key in 0..KEYS {
+            cluster.call_all(1, [format!("SET {key} 1 PX 20")].into_iter());
+            cluster.simulation.pass(SECOND / 40);
+            cluster.call_all(1, [format!("INCR {key}")].into_iter());
+        }
+        for events in heard(&mut cluster, &mut subscriber).unwrap() {
+            // The expiry and the write can have different sources.
+            let either = ["set expire expired incrby ", "set expire incrby expired "];
+            assert!(either.contains(&&*events), "{events}");
+        }
+    }
+}
+
+#[test]
+fn a_subscriber_is_disconnected_if_keys_expire_while_they_change_hands() {
+    for mut cluster in clusters().skip(1) {
+        let mut subscriber = subscribe(&mut cluster, 0);
+        cluster.call_all(0, (0..KEYS).map(|key| format!("SET {key} 1 PX {}", 100 + 100 * key)));
+        cluster.simulation.grow();
+        cluster.settle();
+        cluster.simulation.pass(5 * SECOND);
+        assert_eq!(heard(&mut cluster, &mut subscriber), None);
+    }
+}
+
+#[test]
 fn a_subscriber_hears_the_keys_of_a_node_that_joins_and_stays_when_one_leaves() {
     for mut cluster in clusters() {
         let mut subscriber = subscribe(&mut cluster, 0);

@@ -5,6 +5,7 @@
 //! regularly. Its subscribers are disconnected whenever they may have missed an event.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::{Coordinator, Effects};
@@ -12,7 +13,7 @@ use ringlane_cluster::message::KeyEventMessage;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::Peer;
 use ringlane_types::key::Key;
-use ringlane_types::key_event::{KeyChange, KeyspaceEvents};
+use ringlane_types::key_event::{KeyChange, KeyEvent, KeyspaceEvents};
 use ringlane_types::time::Instant;
 
 /// How often a core renews its request for events, and how long one lasts.
@@ -20,6 +21,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 const LISTENS_FOR: Duration = Duration::from_secs(30);
 /// How long the first subscription waits for the other nodes.
 const PATIENCE: Duration = Duration::from_millis(500);
+/// How far from a change of the roster an expiry may find no core that takes itself for its source.
+const HANDOVER: Duration = Duration::from_secs(2);
 
 /// What a core hears of the other nodes' keyspace events.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +46,10 @@ pub(crate) struct KeyEvents {
     sources: BTreeMap<Peer, bool>,
     listeners: BTreeMap<Peer, Listener>,
     buffer: Vec<u8>,
+    /// From the first to the last change of the roster whose handover has not ended.
+    roster_changes: Option<RangeInclusive<Instant>>,
+    /// When a key last expired here whose source is another core.
+    foreign_expiry_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -61,6 +68,12 @@ impl KeyEvents {
         self.listening_since = None;
         self.renew_at = Instant::default();
         self.sources.clear();
+    }
+
+    /// Handles a change of the roster.
+    pub(crate) fn on_view(&mut self, now: Instant) {
+        let going_on = self.roster_changes.take().filter(|it| now < it.end().after(2 * HANDOVER));
+        self.roster_changes = Some(going_on.map_or(now, |it| *it.start())..=now);
     }
 
     /// Handles a new link to `node`, which `has_restarted` since the last.
@@ -146,6 +159,23 @@ impl Coordinator {
         }
         let members = self.topology.members(self.point_of(key));
         self.topology.is_among(&members) && !self.topology.is_first_elsewhere(&members)
+    }
+
+    /// Records that a key has expired here whose source is another core.
+    pub fn record_foreign_expiry(&mut self, now: Instant) {
+        self.key_events.foreign_expiry_at = Some(now);
+    }
+
+    /// True once after a change of the roster during which subscribers may have missed an expiry.
+    pub fn take_missed_expiry(&mut self, now: Instant) -> bool {
+        let events = &mut self.key_events;
+        let Some(changes) = events.roster_changes.take_if(|it| now >= it.end().after(HANDOVER))
+        else {
+            return false;
+        };
+        let mut classes = events.listeners.values().map(|it| it.classes).chain([events.classes]);
+        events.foreign_expiry_at.is_some_and(|at| at.after(HANDOVER) >= *changes.start())
+            && classes.any(|it| it.contain(KeyEvent::Expired))
     }
 
     /// Sends the listeners a change whose source is this core. `None` says that some changes are unknown.

@@ -123,6 +123,7 @@ impl Coordinator {
                     turn.now.after(2 * self.settings.retention.operation);
             }
             topology.set_view(view);
+            self.key_events.on_view(turn.now);
             self.recheck(|_| true, turn);
             return self.begin_queued(turn);
         }
@@ -138,6 +139,7 @@ impl Coordinator {
         self.read_cache.on_view();
         self.replica.on_view();
         topology.set_view(view);
+        self.key_events.on_view(turn.now);
         self.legacy.on_view(&mut self.timers);
         self.anti_entropy.stop(&mut shared!(self));
         self.transfers.on_view(&mut shared!(self), turn);

@@ -159,9 +159,14 @@ impl StepRunner<'_> {
         let needs_undo = self.needs_undo(task, &transaction);
         let mut work =
             Work { transaction: &mut transaction, version: task.version, slice, needs_undo };
+        let recorded = turn.store.changes_recorded();
         let mut outcome = None;
         while outcome.is_none() && !work.slice.is_spent(turn) {
             outcome = self.advance(run, &mut work, task, turn);
+        }
+        // A trial is undone and runs again, so subscribers would hear its writes twice.
+        if run.steps.is_trial {
+            turn.store.notify_changes(recorded, ringlane_types::program::EventOverride::Not);
         }
         if let Some(Ok(())) = outcome {
             self.legacy.open_own(

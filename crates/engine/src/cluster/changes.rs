@@ -71,6 +71,9 @@ impl Engine {
         mut links: Option<&mut impl PeerOutbox>,
         mut visit: impl FnMut(ShardChange<'_>, ChangeOrigin),
     ) {
+        if self.coordinator_mut().is_some_and(|it| it.take_missed_expiry(now)) {
+            self.storage.shard.record_unknown_changes();
+        }
         self.storage.shard.take_changes(now, |shown| {
             let Some((part, links)) = self.storage.cluster.as_mut().zip(links.as_deref_mut())
             else {
@@ -86,6 +89,8 @@ impl Engine {
                     if let Some(change) = change.filter(|_| is_source(coordinator, key, cause)) {
                         origin = ChangeOrigin::Own;
                         coordinator.send_event(Some((key, change)), now, effects);
+                    } else if cause == Cause::Expiry {
+                        coordinator.record_foreign_expiry(now);
                     }
                 }
                 ShardChange::Flush { .. } => coordinator.notify_change(None, now, effects),

@@ -87,6 +87,8 @@ struct Unsettled {
     key_at: usize,
     /// When it was recorded.
     now: Instant,
+    /// The version of the expired item that the key had. The entry before this one is its expiry.
+    expired: Option<u64>,
 }
 
 enum Recorded {
@@ -97,6 +99,8 @@ enum Recorded {
 /// What becomes of a record.
 #[derive(Clone, Copy)]
 enum Becomes {
+    /// The record is as it was.
+    Unchanged,
     /// The record counts as changed or gone, with an optional event.
     Known(Option<KeyEvent>),
     /// The record may have been changed by `event`.
@@ -122,6 +126,19 @@ fn facts(record: Option<StoredRecord<'_>>) -> Facts {
     })
 }
 
+/// The version of a key's item, if that has expired and has not been removed yet.
+fn expired_version(
+    key: &[u8],
+    hash: KeyHash,
+    now: Instant,
+    items: &Items,
+    versions: &Versions,
+) -> Option<u64> {
+    let (_, head) = items.find_any(key, hash)?;
+    let is_gone = facts(versions.record(key, hash, now, items)).1.is_none();
+    (is_gone && !items.is_flushed(&head)).then_some(head.version)
+}
+
 impl Terms {
     fn of(operation: &Operation<'_>) -> Self {
         let names_version = match operation {
@@ -140,6 +157,7 @@ impl Becomes {
     /// Returns whether the record changed, and the change to report to clients.
     fn outcome(self) -> (bool, Option<KeyChange>) {
         let (event, before, after, terms) = match self {
+            Becomes::Unchanged => return (false, None),
             Becomes::Known(event) => return (true, event.map(KeyChange::only)),
             Becomes::Changed { event, before, after, terms } => (event, before, after, terms),
         };
@@ -167,6 +185,14 @@ impl Becomes {
 }
 
 impl Feed {
+    /// Whether the expiry of this item has been recorded before the change that replaces it.
+    fn has_expiry_of(&self, hash: KeyHash, head: &Head) -> bool {
+        self.unsettled.is_some_and(|Unsettled { at, expired, .. }| {
+            expired == Some(head.version)
+                && matches!(self.recorded[at], Recorded::Key { hash: it, .. } if it == hash)
+        })
+    }
+
     /// Records a key. Returns false if the buffer is full.
     fn record(&mut self, key: &[u8], hash: KeyHash, cause: Cause, becomes: Becomes) -> bool {
         if self.keys.len() + key.len() > RECORDED_BYTES_MAX {
@@ -272,14 +298,32 @@ impl Observers {
         }
     }
 
+    /// Makes the requests after the first `from` count as changes, even if they have left the version as it was.
+    pub(crate) fn confirm_changes(&mut self, from: usize) {
+        for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded[from..]) {
+            if let Recorded::Key { becomes: Becomes::Changed { terms, .. }, .. } = recorded {
+                terms.names_version = true;
+            }
+        }
+    }
+
     /// Captures the last request's effect on its record, before anything else can change it.
     pub(crate) fn resolve_changes(&mut self, items: &Items, versions: &Versions) {
         let Some(mut feed) = self.feed.take() else { return };
-        if let Some(Unsettled { at, key_at, now }) = feed.unsettled.take()
+        if let Some(Unsettled { at, key_at, now, expired }) = feed.unsettled.take()
             && let Recorded::Key { hash, bytes, becomes, .. } = &mut feed.recorded[at]
-            && let Becomes::Changed { after, .. } = becomes
         {
-            *after = facts(versions.record(&feed.keys[key_at..key_at + *bytes], *hash, now, items));
+            let key = &feed.keys[key_at..key_at + *bytes];
+            if let Becomes::Changed { after, .. } = becomes {
+                *after = facts(versions.record(key, *hash, now, items));
+            }
+            // An item that is still there reports its expiry when it is removed.
+            if expired.is_some()
+                && expired == expired_version(key, *hash, now, items, versions)
+                && let Recorded::Key { becomes, .. } = &mut feed.recorded[at - 1]
+            {
+                *becomes = Becomes::Unchanged;
+            }
         }
         self.feed = Some(feed);
     }
@@ -360,11 +404,19 @@ impl Observers {
     ) {
         self.resolve_changes(items, versions);
         let before = facts(versions.record(key, hash, now, items));
+        // A store's follower hears of each expiry from its leader.
+        let may_replace = terms.cause == Cause::Client || versions.has_tombstones();
+        let expired = (may_replace && before.1.is_none())
+            .then(|| expired_version(key, hash, now, items, versions))
+            .flatten();
         if let Some(feed) = &mut self.feed {
+            if expired.is_some() {
+                feed.record(key, hash, Cause::Expiry, Becomes::Known(Some(KeyEvent::Expired)));
+            }
             let becomes = Becomes::Changed { event, before, after: before, terms };
             let (at, key_at) = (feed.recorded.len(), feed.keys.len());
             if feed.record(key, hash, terms.cause, becomes) {
-                feed.unsettled = Some(Unsettled { at, key_at, now });
+                feed.unsettled = Some(Unsettled { at, key_at, now, expired });
             }
         }
     }
@@ -384,7 +436,7 @@ impl Observers {
         };
         let memory = items.memory();
         let hash = head.hash(memory, items.hash_secret());
-        if let Some(feed) = &mut self.feed {
+        if let Some(feed) = self.feed.as_mut().filter(|feed| !feed.has_expiry_of(hash, head)) {
             feed.record(head.key(memory), hash, cause, Becomes::Known(Some(event)));
         }
     }
