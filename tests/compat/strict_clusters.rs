@@ -11,7 +11,7 @@ use ringlane_harness::{loopback, wait_for};
 use crate::node::scratch;
 
 /// Three nodes at 3-2-`read_quorum` that sync their logs in `directory`.
-fn form(hosts: [Ipv4Addr; 3], directory: &Path, read_quorum: u8, more: &str) -> Cluster {
+fn nodes(hosts: [Ipv4Addr; 3], directory: &Path, read_quorum: u8, more: &str) -> Vec<Node> {
     let join = hosts.map(|host| format!("{host}:{CLUSTER_PORT}")).join(",");
     let node = |(at, host)| {
         let id = format!("n{at}");
@@ -23,7 +23,11 @@ fn form(hosts: [Ipv4Addr; 3], directory: &Path, read_quorum: u8, more: &str) -> 
         let flags = Vec::from_iter(flags.split_whitespace().chain([&*data]));
         Node::new_at(host, &[], &id, None, &flags)
     };
-    Cluster::of(hosts.into_iter().enumerate().map(node).collect())
+    hosts.into_iter().enumerate().map(node).collect()
+}
+
+fn form(hosts: [Ipv4Addr; 3], directory: &Path, read_quorum: u8, more: &str) -> Cluster {
+    Cluster::of(nodes(hosts, directory, read_quorum, more))
 }
 
 #[test]
@@ -63,6 +67,12 @@ fn nodes_that_have_all_keys_keep_them_when_a_database_is_pinned() {
     cluster.nodes[2].leave();
     drop(count_all(&cluster.nodes[0], ":2"));
     drop(cluster);
+    // A start with a wrong setting changes nothing, as long as no cluster forms.
+    let mut mistaken = nodes(hosts, &directory, 2, "--ring-hash xxh3").remove(0);
+    mistaken.start();
+    wait_for("the start", || mistaken.log().contains("begin a new cluster"));
+    mistaken.leave();
+    drop(mistaken);
     let cluster = form(hosts, &directory, 2, "--pinned-databases 1");
     assert_eq!(count_all(&cluster.nodes[2], ":3").ask("RENAME 1 2"), "+OK");
 }

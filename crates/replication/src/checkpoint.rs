@@ -62,6 +62,9 @@ pub struct Checkpoint {
     pub(crate) delayed_flushes: DelayedFlushes,
     /// Those of a sharded store that syncs every write.
     pub(crate) provisional: ProvisionalWrites,
+    /// The checkpoint before [`Self::place_anew`]. It is the one that is stored until the node has joined the new
+    /// cluster, so that a start with a wrong setting can be undone.
+    pub(crate) former: Option<Arc<Self>>,
 }
 
 /// Where an encoded checkpoint has the parts that the write-ahead log patches.
@@ -120,6 +123,7 @@ impl Default for Checkpoint {
             metadata: None,
             delayed_flushes: DelayedFlushes::default(),
             provisional: ProvisionalWrites::new(),
+            former: None,
         }
     }
 }
@@ -151,6 +155,7 @@ impl Checkpoint {
             metadata: Some(metadata),
             delayed_flushes: DelayedFlushes::default(),
             provisional: ProvisionalWrites::new(),
+            former: None,
         }
     }
 
@@ -237,6 +242,18 @@ impl Checkpoint {
 
     /// Appends the checkpoint, with another progress for each group and with other definitions.
     pub(crate) fn write_as(
+        &self,
+        put_progress: impl FnMut(&GroupCheckpoint, &mut Vec<u8>),
+        definitions: Option<&Definitions>,
+        out: &mut Vec<u8>,
+    ) -> Offsets {
+        match &self.former {
+            Some(former) => former.write(|group, out| group.progress.write(out), definitions, out),
+            None => self.write(put_progress, definitions, out),
+        }
+    }
+
+    fn write(
         &self,
         mut put_progress: impl FnMut(&GroupCheckpoint, &mut Vec<u8>),
         definitions: Option<&Definitions>,

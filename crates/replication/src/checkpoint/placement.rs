@@ -1,5 +1,7 @@
 //! What becomes of a sharded store's keys when a node starts with settings that give them other points on the ring.
 
+use std::sync::Arc;
+
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Checkpoint, GroupCheckpoint, key_points};
@@ -40,6 +42,7 @@ impl Checkpoint {
     /// nodes copy nothing. Any other has a fallback, with which an election reports that writes may be lost.
     pub fn place_anew(&mut self, config: &Config, next_version: u64) -> bool {
         let replicas = config.cluster.as_ref().map_or(0, |it| it.replication.replicas());
+        let former = Arc::new(self.clone());
         let has_all = self.groups.iter().all(|group| group.progress.keys().is_some());
         let was_everywhere = |members: usize| has_all && members <= replicas.into();
         let Some(metadata) = self.metadata.as_mut().filter(|it| was_everywhere(it.members.len()))
@@ -65,6 +68,7 @@ impl Checkpoint {
         self.groups = vec![GroupCheckpoint::whole(progress)];
         self.points = Some(key_points(config));
         self.add_holders(&members);
+        self.former = Some(former);
         true
     }
 }

@@ -280,6 +280,9 @@ impl Groups {
     fn join(&mut self, cx: &mut GroupContext<'_, '_>) {
         assert_eq!(self.admission, Admission::Listed, "RestartLearnsTerm: a roster lists the boot");
         let lineage = self.roster().expect("it has admitted this node").lineage;
+        if cx.ledger.checkpoint().former.is_some() {
+            cx.ledger.change(|checkpoint| checkpoint.former = None);
+        }
         if cx.ledger.checkpoint().lineage != lineage {
             let groups = vec![GroupCheckpoint::whole(Progress::LOST)];
             cx.ledger.change(|checkpoint| {
