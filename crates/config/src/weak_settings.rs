@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use super::Config;
 use super::tls::TlsConfig;
+use ringlane_cluster_types::link::GROUPS_VERSION;
 use ringlane_shard::Eviction;
 use ringlane_types::backing::WriteMode;
 
@@ -78,7 +79,7 @@ fn single_acknowledgement(config: &Config) -> Option<String> {
 }
 
 fn no_spare_replica(config: &Config) -> Option<String> {
-    let replication = config.cluster.as_ref()?.replication;
+    let replication = config.cluster.as_ref()?.replication.at_link_version(GROUPS_VERSION);
     let replicas = replication.replicas();
     (replication.is_strict() && replication.larger_quorum() == replicas).then(|| {
         format!(

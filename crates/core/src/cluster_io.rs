@@ -234,7 +234,7 @@ impl CoreCluster {
                 NotStored::Dropped(refusal) => (cause(refusal), "this replica lacks it"),
                 NotStored::Provisional => (
                     "too few replicas are reachable",
-                    "writes with the consistency one are lost if this node stops before they return",
+                    "writes with the consistency one wait for them, and survive a stop of this node only with --fsync always",
                 ),
                 NotStored::Outdated => (
                     "it is older than the tombstones, and may have been deleted since",

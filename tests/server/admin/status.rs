@@ -39,7 +39,7 @@ fn check_names_each_weak_setting_and_no_other() {
     ];
     let [one, lax, single, all, evicts, no_log, behind, no_key, open, local] = CONSEQUENCES;
     let directory = scratch("weak-settings");
-    let cases: [(&str, &[&str]); 16] = [
+    let cases: [(&str, &[&str]); 17] = [
         ("", &[]),
         ("--snapshot-dir DIR", &[]),
         ("--log-dir DIR", &[evicts]),
@@ -55,6 +55,7 @@ fn check_names_each_weak_setting_and_no_other() {
         ("CLUSTER QUORUMS", &[evicts, no_key]),
         ("CLUSTER QUORUMS --eviction none", &[no_log, no_key]),
         ("CLUSTER QUORUMS --eviction none --log-dir DIR", &[no_key]),
+        ("CLUSTER --replicas 3 --write-quorum 2 --read-quorum 3", &[evicts, no_key]),
         ("CLUSTER --replicas 2 --read-quorum 2", &[single, all, evicts, no_key]),
     ];
     for (flags, expected) in cases {

@@ -10,7 +10,7 @@ use super::ClusterDriver;
 use crate::server::control::control_mesh::StatsRequest;
 use crate::server::control::tasks;
 use ringlane_cluster::manager::ManagerEvent;
-use ringlane_config::ClusterConfig;
+use ringlane_config::{ClusterConfig, Fsync};
 use ringlane_shard::Gauges;
 
 /// Interval between progress counts.
@@ -141,7 +141,8 @@ async fn stop(driver: &Rc<ClusterDriver>) {
     while !node.has_closed_clients() {
         tasks::sleep(CLOSING_STEP).await;
     }
-    if let count @ 1.. = node.provisional_writes() {
+    let are_stored = node.config.journal.as_ref().is_some_and(|it| it.fsync == Fsync::Always);
+    if !are_stored && let count @ 1.. = node.provisional_writes() {
         log::warn!(kind = "stop"; "{count} writes with the consistency one are lost: they have reached no write quorum");
     }
     driver.event(ManagerEvent::Shutdown);
