@@ -363,7 +363,8 @@ fn a_full_node_runs_every_write_that_is_not_marked_denyoom() {
     for tag in TAGS {
         ('a'..='j').for_each(|key| _ = run(client, &format!("SET {tag}{key} {value}")));
         for number in 1..=40 {
-            let adds = "RPUSH #list N; SADD #set N; ZADD #ranks N N; HSET #hash N 1; XADD #log N a 1";
+            let adds =
+                "RPUSH #list N; SADD #set N; ZADD #ranks N N; HSET #hash N 1; XADD #log N a 1";
             exec(client, &adds.replace('#', tag).replace('N', &number.to_string()));
         }
         run(client, &format!("XGROUP CREATE {tag}log g 0"));

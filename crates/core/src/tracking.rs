@@ -157,7 +157,8 @@ pub(crate) fn track_changes(engine: &mut Engine, node: &SharedNode, mesh: &mut M
     let events = node.reports_events();
     mesh.set_reports_events(events);
     engine.coordinator_mut().into_iter().for_each(|it| it.set_event_classes(node.event_classes()));
-    engine.order_events(events && mesh.interests.have_command_listeners() && node.reports_commands());
+    engine
+        .order_events(events && mesh.interests.have_command_listeners() && node.reports_commands());
     let is_wanted = engine.pubsub().trackers() > 0
         || mesh.want_changes(events)
         || engine.coordinator().is_some_and(Coordinator::has_trackers);

@@ -167,7 +167,13 @@ impl Executor {
                     let database = database.unwrap_or(self.database);
                     let hash = keyspace.hash(Key { database, bytes: key });
                     let request = Request { key, hash, operation };
-                    let asked = ProgramRequest { request, event, counts_reads, completes_change, only_moves };
+                    let asked = ProgramRequest {
+                        request,
+                        event,
+                        counts_reads,
+                        completes_change,
+                        only_moves,
+                    };
                     if let Err(stop) = keyspace.execute(&asked, &mut self.response) {
                         self.request.resize(codec::encoded_request_bytes(&request), 0);
                         codec::encode_request(&request, &mut self.request);

@@ -37,7 +37,8 @@ mod tracking;
 pub use changed_keys::{ChangeOrigin, ChangedKey, ChangedKeys};
 pub use frame::{invalidated_key, is_invalidation};
 pub use interest::{
-    BEHIND_SLOT, COMMAND_LISTENERS_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT, slot_of,
+    BEHIND_SLOT, COMMAND_LISTENERS_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT,
+    TRACKERS_SLOT, slot_of,
 };
 pub use redirects::Redirected;
 use redirects::Redirects;

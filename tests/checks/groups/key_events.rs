@@ -78,7 +78,8 @@ fn each_write_of_a_transaction_or_script_is_announced_once() {
         let mut subscriber = subscribe(&mut cluster, 0);
         let mut client = Connection::open(&mut cluster.simulation, 1, 1).unwrap();
         for key in 0..KEYS {
-            let lines = "MULTI; RPUSH # 1; RPUSH # 2; LPOP #; LREM # 0 7; DEL #; SET # 1; INCR #; EXEC";
+            let lines =
+                "MULTI; RPUSH # 1; RPUSH # 2; LPOP #; LREM # 0 7; DEL #; SET # 1; INCR #; EXEC";
             for line in lines.split("; ").chain([script]) {
                 let command = words(&line.replace('#', &key.to_string()));
                 client.call(&mut cluster.simulation, &[command]).unwrap();

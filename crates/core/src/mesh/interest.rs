@@ -9,10 +9,14 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use ringlane_engine::EventLists;
-use ringlane_pubsub::{BEHIND_SLOT, COMMAND_LISTENERS_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT, TRACKERS_SLOT};
+use ringlane_pubsub::{
+    BEHIND_SLOT, COMMAND_LISTENERS_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT,
+    TRACKERS_SLOT,
+};
 
 /// The slots that every turn checks for the whole node.
-const COUNTED_SLOTS: [usize; 4] = [TRACKERS_SLOT, LISTENERS_SLOT, COMMAND_LISTENERS_SLOT, BEHIND_SLOT];
+const COUNTED_SLOTS: [usize; 4] =
+    [TRACKERS_SLOT, LISTENERS_SLOT, COMMAND_LISTENERS_SLOT, BEHIND_SLOT];
 
 /// The interests of all cores.
 #[derive(Debug)]

@@ -201,7 +201,8 @@ impl Records for ShardRecords<'_> {
             "another node has another seed"
         );
         let is_followed = self.shard.is_followed();
-        let before = is_followed.then(|| (self.shard.changes_recorded(), self.shard.change_count()));
+        let before =
+            is_followed.then(|| (self.shard.changes_recorded(), self.shard.change_count()));
         let reply = self.shard.execute_as(request, version.0, now);
         codec::append_response(&reply, response);
         // All writes of a transaction have one version, so only the first shows in the record.

@@ -15,7 +15,9 @@ use ringlane_types::data::EncodedResp;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::limit_errors::UNDECLARED_KEY;
-use ringlane_types::program::{CoreView, EventOverride, ProgramContext, StandaloneCore, Visit, VisitPurpose};
+use ringlane_types::program::{
+    CoreView, EventOverride, ProgramContext, StandaloneCore, Visit, VisitPurpose,
+};
 use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::{Budget, DatabaseMap, ValueType, codec};
 
@@ -200,7 +202,8 @@ impl Keyspace for CoreKeys<'_, '_> {
             let Access::Locked { parts, .. } = &mut self.access else { return Err(Halt::Turn) };
             let part = &mut parts[place_of(parts, visit.core)];
             if visit.purpose == VisitPurpose::Flush {
-                let committed = self.participant.commit_for_flush(part, self.databases, self.budget);
+                let committed =
+                    self.participant.commit_for_flush(part, self.databases, self.budget);
                 committed.map_err(|Pause| Halt::Turn)?;
             }
         }

@@ -9,12 +9,12 @@ use super::messages::encoded;
 use super::{OWN, Part, Pause, Transaction, Verdict};
 use crate::storage::Storage;
 use ringlane_shard::UndoLog;
-use ringlane_types::{Budget, DatabaseMap};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::limit_errors::LONG_REPLY;
 use ringlane_types::request::{Operation, Response};
 use ringlane_types::time::Instant;
+use ringlane_types::{Budget, DatabaseMap};
 
 pub(crate) const LONG_REPLIES: &[u8] =
     b"-OOM the answers would be too long: nothing was performed\r\n";

@@ -77,7 +77,7 @@ impl Storage {
             self.shard.save_for_undo(undo, request, now);
             self.shard.allow_overdraft(*undo.overdraft.get_or_insert_with(|| {
                 let grows = request.operation.may_grow() && !asked.only_moves;
- if grows { Overdraft::None } else { Overdraft::Transaction }
+                if grows { Overdraft::None } else { Overdraft::Transaction }
             }));
         }
         if let Operation::Call(call) = &request.operation

@@ -14,7 +14,9 @@ use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::glob::Pattern;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::limit_errors::LONG_REPLY;
-use ringlane_types::program::{CoreView, Program, ProgramContext, ProgramStep, Visit, VisitPurpose};
+use ringlane_types::program::{
+    CoreView, Program, ProgramContext, ProgramStep, Visit, VisitPurpose,
+};
 use ringlane_types::request::Response;
 use ringlane_types::scan_cursor::KeyCursor;
 
