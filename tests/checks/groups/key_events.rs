@@ -95,9 +95,9 @@ fn a_key_that_is_overwritten_just_after_its_deadline_has_expired() {
     for mut cluster in clusters() {
         let mut subscriber = subscribe(&mut cluster, 0);
         for key in 0..KEYS {
-            cluster.call_all(1, [format!("SET {key} 1 PX 20")].into_iter());
+            cluster.call_all(1, [format!("SET {key} 1 PX 20")]);
             cluster.simulation.pass(SECOND / 40);
-            cluster.call_all(1, [format!("INCR {key}")].into_iter());
+            cluster.call_all(1, [format!("INCR {key}")]);
         }
         for events in heard(&mut cluster, &mut subscriber).unwrap() {
             // The expiry and the write can have different sources.
