@@ -123,8 +123,8 @@ pub use state::client_ref::ClientRef;
 pub use state::leading::{GroupQuorums, ListingOutcome};
 pub use state::leading::{ReadRequest, Reader};
 pub use state::not_stored::NotStored;
+pub use state::peers;
 pub use state::repeating::ServiceStart;
-pub use state::{peers, silences};
 
 /// How often an operation in progress is checked.
 pub const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -436,7 +436,7 @@ impl Coordinator {
     }
 
     /// Shares what this core knows of silent nodes with the other cores that have `silences`.
-    pub fn share_silences(&mut self, silences: silences::Silences) {
+    pub fn share_silences(&mut self, silences: ringlane_cluster::silences::Silences) {
         self.topology.peers.share_silences(silences);
     }
 

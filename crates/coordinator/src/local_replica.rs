@@ -11,8 +11,8 @@ use crate::{Effects, Timers, Turn};
 use delta_log::DeltaLog;
 use full_replicas::FullReplicas;
 use old_data::FreshnessWatermark;
-use promises::Promises;
 use ringlane_cluster::message::{Entry, NodeMessage, ReadOutcome, WriteOutcome};
+use ringlane_cluster::promises::Promises;
 use ringlane_cluster_types::link::Peer;
 use ringlane_cluster_types::record::Record;
 use ringlane_cluster_types::version::{Version, VersionClock};
@@ -28,7 +28,6 @@ pub(crate) mod delta_log;
 mod execution;
 mod full_replicas;
 mod old_data;
-pub(crate) mod promises;
 pub(crate) mod unconfirmed_writes;
 
 /// The history may use this fraction of the operation memory. During an export it may use all of

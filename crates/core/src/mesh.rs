@@ -38,14 +38,13 @@ use ringlane_types::codec;
 use ringlane_types::request::{Consistency, Request, Response};
 
 mod deprecated;
-mod interest;
 mod lane;
 mod message_lane;
 mod serving;
 
-pub(crate) use interest::Interests;
 use lane::{Head, Receiver, RequestReceiver, RequestSender, Sender, lane, request_lane};
 pub use message_lane::MessageLane;
+use ringlane_pubsub::Interests;
 use serving::DueTickets;
 
 /// One core's ends of the queues between cores.

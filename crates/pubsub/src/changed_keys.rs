@@ -20,7 +20,7 @@ pub struct ChangedKey<'k> {
     pub origin: ChangeOrigin,
 }
 
-/// Which node of a cluster answers for the event of a change.
+/// Which node of a cluster is the source of the event of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeOrigin {
     /// This one, as it does for all changes without a cluster.

@@ -25,6 +25,7 @@ mod changed_keys;
 mod frame;
 mod interest;
 mod listeners;
+mod node_interests;
 mod parted_map;
 mod redirects;
 mod sentinel;
@@ -40,6 +41,7 @@ pub use interest::{
     BEHIND_SLOT, COMMAND_LISTENERS_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT,
     TRACKERS_SLOT, slot_of,
 };
+pub use node_interests::{Interest, Interests};
 pub use redirects::Redirected;
 use redirects::Redirects;
 pub use sentinel::SWITCH_MASTER;

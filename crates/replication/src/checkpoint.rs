@@ -62,7 +62,7 @@ pub struct Checkpoint {
     pub(crate) delayed_flushes: DelayedFlushes,
     /// Those of a sharded store that syncs every write.
     pub(crate) provisional: ProvisionalWrites,
-    /// The checkpoint before [`Self::place_anew`]. It is the one that is stored until the node has joined the new
+    /// The checkpoint before [`Self::place_again`]. It is the one that is stored until the node has joined the new
     /// cluster, so that a start with a wrong setting can be undone.
     pub(crate) former: Option<Arc<Self>>,
 }

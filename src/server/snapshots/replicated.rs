@@ -104,7 +104,7 @@ impl SnapshotWriter {
         }
         if let Err(refusal) = checkpoint.check_placement(&node.config, Databases::from_bits(used)) {
             let next_version = replay.map_or(0, |it| it.next_version);
-            checkpoint.place_anew(&node.config, next_version).then_some(()).ok_or(refusal)?;
+            checkpoint.place_again(&node.config, next_version).then_some(()).ok_or(refusal)?;
             log::warn!(kind = "members";
                 "--ring-hash or --pinned-databases has changed, so the stored keys begin a new cluster: \
                  start all nodes with the new settings");

@@ -1,4 +1,4 @@
-//! Tells a group's followers of a sample of the keys that clients read, while the cluster evicts.
+//! Notifies a group's followers of a sample of the keys that clients read, while the cluster evicts.
 //!
 //! Only the leader executes reads. A full follower would otherwise evict the keys that are read most, and those
 //! would miss after a change of leader.

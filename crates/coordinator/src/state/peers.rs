@@ -8,8 +8,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use super::hedge_delay::HedgeDelay;
-use super::silences::Silences;
+use ringlane_cluster::hedge_delay::HedgeDelay;
+use ringlane_cluster::silences::Silences;
 use ringlane_cluster_types::breaker::{Breaker, BreakerSettings, BreakerState};
 use ringlane_cluster_types::counters::BreakerCounters;
 use ringlane_cluster_types::identity::{Boot, NodeKey};

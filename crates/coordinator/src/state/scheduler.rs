@@ -5,12 +5,12 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use super::hedge_delay::HEDGE_AFTER_MIN;
 use super::operation::{Kind, Operation};
 use super::operations::Operations;
 use super::phase::{Congested, Phase};
 use crate::records::Records;
 use crate::{CHECK_EVERY, Effects, Timer, Timers, Turn};
+use ringlane_cluster::hedge_delay::HEDGE_AFTER_MIN;
 use ringlane_cluster::message::OperationId;
 use ringlane_cluster_types::link::Peer;
 use ringlane_types::key::KeyBuf;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::dispatch::forwarding::WRITER_PATIENCE;
-use crate::state::hedge_delay::{HEDGE_AFTER_MAX, HEDGE_AFTER_MIN};
+use ringlane_cluster::hedge_delay::{HEDGE_AFTER_MAX, HEDGE_AFTER_MIN};
 
 /// Returns three nodes with two replicas per key and a read quorum of one, and a key that this node
 /// does not hold.

@@ -24,6 +24,16 @@ pub trait Subscriptions: Send + Sync {
     fn event_lists(&self, core: u32) -> EventLists;
 }
 
+impl Subscriptions for ringlane_pubsub::Interests {
+    fn may_subscribe(&self, core: u32, slot: usize) -> bool {
+        self.of(core).wants(slot)
+    }
+
+    fn event_lists(&self, core: u32) -> EventLists {
+        EventLists { sent: self.lists_sent(core), announced: self.lists_announced(core) }
+    }
+}
+
 /// How many lists of keyspace notifications there have been for a core.
 #[derive(Clone, Copy, Debug)]
 pub struct EventLists {

@@ -40,7 +40,7 @@ impl Checkpoint {
     ///
     /// That version names the position. A node that has all writes up to it claims exactly that position, so equal
     /// nodes copy nothing. Any other has a fallback, with which an election reports that writes may be lost.
-    pub fn place_anew(&mut self, config: &Config, next_version: u64) -> bool {
+    pub fn place_again(&mut self, config: &Config, next_version: u64) -> bool {
         let replicas = config.cluster.as_ref().map_or(0, |it| it.replication.replicas());
         let former = Arc::new(self.clone());
         let has_all = self.groups.iter().all(|group| group.progress.keys().is_some());

@@ -2,7 +2,7 @@
 //! wins.
 //!
 //! Every read is checked once after `HEDGE_AFTER_MIN`, by which time most have completed. If the
-//! awaited node is slower than usual ([`hedge_delay`](crate::state::hedge_delay)), another node is asked:
+//! awaited node is slower than usual ([`hedge_delay`](ringlane_cluster::hedge_delay)), another node is asked:
 //! as the coordinator if the read was forwarded, otherwise as an extra replica for the quorum. No
 //! request is cancelled, so the reply is as consistent as without hedging.
 //!

@@ -38,14 +38,14 @@ impl Silence {
 
 impl Silences {
     /// Whether a core has lately met a silence of `node` that began after this core `heard` it.
-    pub(crate) fn is_known(&self, node: NodeKey, heard: Instant, now: Instant) -> bool {
+    pub fn is_known(&self, node: NodeKey, heard: Instant, now: Instant) -> bool {
         let silences = self.0.lock().expect("a panic ends the process");
         silences.get(&node).is_some_and(|silence| silence.lasts(heard, now))
     }
 
     /// Records that a core of `node`, which was last `heard` at that time, has been `stalled` since then.
     /// Returns the length of the silence that this is a part of.
-    pub(crate) fn record(
+    pub fn record(
         &self,
         node: NodeKey,
         heard: Instant,

@@ -28,7 +28,7 @@ const _: () = assert!(SLOTS.is_power_of_two(), "every slot gets as many keys");
 
 /// The promises of one core.
 #[derive(Debug, Default)]
-pub(crate) struct Promises {
+pub struct Promises {
     /// Empty, or all slots.
     slots: Vec<Slot>,
     /// A ring: the promise with number `n`, from 1, is at `(n - 1) % LATEST_MAX`.
@@ -90,7 +90,7 @@ impl Promises {
     ///
     /// # Errors
     /// If another node has been promised a newer version, which is returned. No promise is made.
-    pub(crate) fn make(&mut self, hash: u64, version: Version) -> Result<(), Version> {
+    pub fn make(&mut self, hash: u64, version: Version) -> Result<(), Version> {
         if version < self.floor {
             return Err(self.floor);
         }
@@ -100,23 +100,23 @@ impl Promises {
     }
 
     /// Ends the current view, whose promises new replicas will inherit.
-    pub(crate) fn end_view(&mut self) {
+    pub fn end_view(&mut self) {
         self.bequest = self.slots.iter().map(|slot| slot.all.any).fold(self.bequest, Version::max);
     }
 
     /// The floor for a node that copies records from this core.
-    pub(crate) fn bequest(&self) -> Version {
+    pub fn bequest(&self) -> Version {
         self.bequest
     }
 
     /// Takes over the promises of a former holder.
-    pub(crate) fn inherit(&mut self, floor: Version) {
+    pub fn inherit(&mut self, floor: Version) {
         self.floor = self.floor.max(floor);
         self.bequest = self.bequest.max(floor);
     }
 
     /// Refuses the writes of all nodes up to `version`. Returns the newest version that it promised.
-    pub(crate) fn fence(&mut self, hash: u64, version: Version) -> Version {
+    pub fn fence(&mut self, hash: u64, version: Version) -> Version {
         // A promise does not bind the node that it is made to, so two different nodes get one.
         let promised = [1, 2].map(|step| Version(version.0 + step));
         promised.into_iter().for_each(|version| self.add(hash, version));
@@ -147,7 +147,7 @@ impl Promises {
 
     /// A promise that forbids a write under `version`, if one does.
     #[inline]
-    pub(crate) fn against(&self, hash: u64, version: Version) -> Option<Version> {
+    pub fn against(&self, hash: u64, version: Version) -> Option<Version> {
         let slot = self.slots.get(hash as usize % SLOTS)?;
         if slot.all.barrier(version) <= version {
             None

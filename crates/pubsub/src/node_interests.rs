@@ -2,14 +2,13 @@
 //! cores.
 //!
 //! A publisher forwards a message only to cores whose bit for the channel is set;
-//! [`ringlane_pubsub::slot_of`] hashes a channel to its bit. A core sets its bits before it
+//! [`crate::slot_of`] hashes a channel to its bit. A core sets its bits before it
 //! confirms a subscription, so any later publisher sees them.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use ringlane_engine::EventLists;
-use ringlane_pubsub::{
+use crate::{
     BEHIND_SLOT, COMMAND_LISTENERS_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT,
     TRACKERS_SLOT,
 };
@@ -20,7 +19,7 @@ const COUNTED_SLOTS: [usize; 4] =
 
 /// The interests of all cores.
 #[derive(Debug)]
-pub(crate) struct Interests {
+pub struct Interests {
     cores: Box<[Interest]>,
     lists: Box<[ListCounts]>,
     numbering: Mutex<()>,
@@ -28,7 +27,7 @@ pub(crate) struct Interests {
     counts: [AtomicU32; COUNTED_SLOTS.len()],
 }
 
-/// The [`EventLists`] of one core.
+/// How many lists of keyspace notifications there have been for one core.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct ListCounts {
@@ -37,19 +36,21 @@ struct ListCounts {
 }
 
 impl Interests {
-    pub(super) fn new(core_count: usize) -> Self {
+    /// Those of `core_count` cores without subscribers.
+    pub fn new(core_count: usize) -> Self {
         let cores = (0..core_count).map(|_| Interest::default()).collect();
         let lists = (0..core_count).map(|_| ListCounts::default()).collect();
         Self { cores, lists, numbering: Mutex::default(), counts: Default::default() }
     }
 
+    /// The interest of one core.
     #[inline]
-    pub(crate) fn of(&self, core: u32) -> &Interest {
+    pub fn of(&self, core: u32) -> &Interest {
         &self.cores[core as usize]
     }
 
     /// Records whether `core` wants the messages of `slot`. Only that core calls this.
-    pub(super) fn set(&self, core: u32, slot: usize, is_wanted: bool) {
+    pub fn set(&self, core: u32, slot: usize, is_wanted: bool) {
         let has_changed = self.of(core).has(slot) != is_wanted;
         self.of(core).set(slot, is_wanted);
         if has_changed && let Some(place) = COUNTED_SLOTS.iter().position(|it| *it == slot) {
@@ -59,65 +60,61 @@ impl Interests {
 
     /// Whether any core [wants changes](Interest::wants_changes).
     #[inline]
-    pub(super) fn want_changes(&self, events: bool) -> bool {
+    pub fn want_changes(&self, events: bool) -> bool {
         let [trackers, listeners, ..] = &self.counts;
         trackers.load(Ordering::Acquire) > 0 || events && listeners.load(Ordering::Acquire) > 0
     }
 
     /// Whether any core has subscribers to keyspace notifications.
     #[inline]
-    pub(crate) fn have_listeners(&self) -> bool {
+    pub fn have_listeners(&self) -> bool {
         let [_, listeners, ..] = &self.counts;
         listeners.load(Ordering::Acquire) > 0
     }
 
     /// Whether any of those subscribers may hear of commands.
     #[inline]
-    pub(crate) fn have_command_listeners(&self) -> bool {
+    pub fn have_command_listeners(&self) -> bool {
         let [.., listeners, _] = &self.counts;
         listeners.load(Ordering::Acquire) > 0
     }
 
     /// Keeps other cores from numbering lists, so that all subscribers get the same order.
-    pub(super) fn begin_numbering(&self) -> MutexGuard<'_, ()> {
+    pub fn begin_numbering(&self) -> MutexGuard<'_, ()> {
         self.numbering.lock().expect("numbering does not panic")
     }
 
     /// The number for the next list of keyspace notifications for `core`, which must then be sent.
-    pub(super) fn next_list(&self, core: u32) -> u64 {
+    pub fn next_list(&self, core: u32) -> u64 {
         self.lists[core as usize].sent.fetch_add(1, Ordering::SeqCst)
     }
 
     /// Records that `core` has queued its first `count` lists for its subscribers.
-    pub(crate) fn record_announced(&self, core: u32, count: u64) {
+    pub fn record_announced(&self, core: u32, count: u64) {
         self.lists[core as usize].announced.store(count, Ordering::Relaxed);
     }
 
     /// Whether any core cannot keep up with notifying its subscribers.
     #[inline]
-    pub(super) fn is_any_behind(&self) -> bool {
+    pub fn is_any_behind(&self) -> bool {
         let [.., behind] = &self.counts;
         behind.load(Ordering::Acquire) > 0
     }
-}
 
-impl ringlane_engine::Subscriptions for Interests {
-    fn may_subscribe(&self, core: u32, slot: usize) -> bool {
-        self.of(core).wants(slot)
+    /// How many lists any core has sent to `core`, or is about to send.
+    pub fn lists_sent(&self, core: u32) -> u64 {
+        self.lists[core as usize].sent.load(Ordering::SeqCst)
     }
 
-    fn event_lists(&self, core: u32) -> EventLists {
-        let ListCounts { sent, announced } = &self.lists[core as usize];
-        EventLists {
-            sent: sent.load(Ordering::SeqCst),
-            announced: announced.load(Ordering::Relaxed),
-        }
+    /// How many of those `core` has queued for its subscribers.
+    pub fn lists_announced(&self, core: u32) -> u64 {
+        self.lists[core as usize].announced.load(Ordering::Relaxed)
     }
 }
 
 /// The channel slots that one core is interested in.
 #[derive(Debug)]
-pub(crate) struct Interest([AtomicU64; INTEREST_SLOTS.div_ceil(64)]);
+pub struct Interest([AtomicU64; INTEREST_SLOTS.div_ceil(64)]);
 
 impl Default for Interest {
     fn default() -> Self {
@@ -137,20 +134,20 @@ impl Interest {
 
     /// Whether the core may have subscribers to a channel of `slot`, or to a pattern.
     #[inline]
-    pub(crate) fn wants(&self, slot: usize) -> bool {
+    pub fn wants(&self, slot: usize) -> bool {
         self.has(slot) || self.has(PATTERNS_SLOT)
     }
 
     /// Whether the core has clients that are notified of key changes: tracking clients, and
     /// subscribers if `events` are enabled.
     #[inline]
-    pub(super) fn wants_changes(&self, events: bool) -> bool {
+    pub fn wants_changes(&self, events: bool) -> bool {
         self.has(TRACKERS_SLOT) || (events && self.has(LISTENERS_SLOT))
     }
 
     /// Whether the core has subscribers that must be notified of every change.
     #[inline]
-    pub(super) fn has_listeners(&self) -> bool {
+    pub fn has_listeners(&self) -> bool {
         self.has(LISTENERS_SLOT)
     }
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 use ringlane_types::time::Instant;
 
 /// The shortest delay: a busy core needs a few milliseconds per event-loop iteration.
-pub(crate) const HEDGE_AFTER_MIN: Duration = Duration::from_millis(5);
+pub const HEDGE_AFTER_MIN: Duration = Duration::from_millis(5);
 /// The longest delay.
-pub(crate) const HEDGE_AFTER_MAX: Duration = Duration::from_millis(40);
+pub const HEDGE_AFTER_MAX: Duration = Duration::from_millis(40);
 /// One reply in this many may be late.
 const LATE_PART: u32 = 50;
 /// Fewer late replies than this are not significant.
@@ -20,7 +20,7 @@ const LATE_MIN: u32 = 10;
 
 /// The delay of one node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct HedgeDelay {
+pub struct HedgeDelay {
     delay: Duration,
     /// Replies in the current window that arrived after the delay, or are still overdue.
     late: u32,
@@ -36,7 +36,7 @@ impl Default for HedgeDelay {
 
 impl HedgeDelay {
     /// Returns the delay for the window that began at `window`. A new window halves the delay.
-    pub(crate) fn in_window(&mut self, window: Instant) -> Duration {
+    pub fn in_window(&mut self, window: Instant) -> Duration {
         if window != self.window {
             let delay = (self.delay / 2).max(HEDGE_AFTER_MIN);
             *self = Self { delay, late: 0, window };
@@ -45,7 +45,7 @@ impl HedgeDelay {
     }
 
     /// Records a late reply in the current window, in which `replies` replies have arrived so far.
-    pub(crate) fn record_late(&mut self, replies: u32) {
+    pub fn record_late(&mut self, replies: u32) {
         self.late += 1;
         if self.late >= LATE_MIN && self.late > replies / LATE_PART {
             self.delay = (self.delay * 2).min(HEDGE_AFTER_MAX);
