@@ -502,9 +502,12 @@ impl Shard {
         self.observers.notify_changes(from, reported);
     }
 
-    /// Reports the requests after the first `from` as changes, even if they have left the version as it was.
-    pub fn confirm_changes(&mut self, from: usize) {
-        self.observers.confirm_changes(from);
+    /// Reports the request after the first `from` changes as one more, if it has used its `version`.
+    /// All writes of a cluster's transaction have the same, so only the first shows in the record.
+    pub fn confirm_change(&mut self, from: usize, version: u64) {
+        if self.versions.next_version() != version {
+            self.observers.confirm_changes(from);
+        }
     }
 
     /// Sets whether writes are rejected with

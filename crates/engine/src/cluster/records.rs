@@ -200,14 +200,11 @@ impl Records for ShardRecords<'_> {
             self.hash(request.full_key()),
             "another node has another seed"
         );
-        let is_followed = self.shard.is_followed();
-        let before =
-            is_followed.then(|| (self.shard.changes_recorded(), self.shard.change_count()));
+        let recorded = self.shard.changes_recorded();
         let reply = self.shard.execute_as(request, version.0, now);
         codec::append_response(&reply, response);
-        // All writes of a transaction have one version, so only the first shows in the record.
-        if let Some((from, _)) = before.filter(|(_, count)| *count != self.shard.change_count()) {
-            self.shard.confirm_changes(from);
+        if self.shard.is_followed() {
+            self.shard.confirm_change(recorded, version.0);
         }
     }
 

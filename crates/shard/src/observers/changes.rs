@@ -283,7 +283,10 @@ impl Observers {
             EventOverride::Not => None,
         };
         for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded[from..]) {
-            if let Recorded::Key { cause: Cause::Client, becomes, .. } = recorded {
+            // The later slices of a request stay silent.
+            if let Recorded::Key { cause: Cause::Client, becomes, .. } = recorded
+                && !matches!(becomes, Becomes::Known(None))
+            {
                 *becomes = Becomes::Known(event);
             }
         }
