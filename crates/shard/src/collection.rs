@@ -15,7 +15,7 @@ use crate::keyspace::keyspace;
 use crate::observers::journal::repeatable;
 use crate::observers::reply_cursor::REPLY_BYTES_PER_WORK;
 use crate::versions::Versions;
-use crate::{Chain, Shard};
+use crate::{Chain, Overdraft, Shard};
 use chunks::chunks;
 use replicas::Replication;
 use ringlane_collections::{
@@ -199,12 +199,14 @@ impl Shard {
         if !long.has_changed {
             long.before = head.map(|head| head.version);
         }
+        let overdraft = self.overdraw_for_deadlines(call.function);
         let has_changed = self.run_slice(call, head, &mut collection, &mut long, now);
         let has_failed = has_changed && is_out_of_memory(&self.scratch.reply);
         let has_changed = has_changed && (changes_blocks.is_some() || !has_failed);
         let mut has_elements = collection.count() > 0;
         let bytes = collection.bytes();
         let is_kept = self.return_collection(request, found, collection, has_changed, now);
+        overdraft.into_iter().for_each(|before| _ = self.allow_overdraft(before));
         if has_failed && has_changed && !is_lent {
             self.evict_if_torn(request, call, now);
         }
@@ -235,6 +237,16 @@ impl Shard {
             self.journal_slice(request, call, &long);
         }
         self.respond(call, long, is_lent, head.is_some())
+    }
+
+    /// Lets a command give fields a deadline on a full node. Returns the overdraft to restore after it.
+    #[inline(always)]
+    fn overdraw_for_deadlines(&mut self, function: KeyCommand) -> Option<Overdraft> {
+        (function.sets_deadlines_of_fields() && !function.may_grow()).then(|| {
+            let before = self.allow_overdraft(Overdraft::Transaction);
+            self.allow_overdraft(before.max(Overdraft::Transaction));
+            before
+        })
     }
 
     /// Passes on a slice's choice of its keyspace event.
