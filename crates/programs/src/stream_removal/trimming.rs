@@ -26,11 +26,6 @@ enum TrimStage {
     VisitGroup(usize, StreamId),
     RemoveFront,
     RemoveRest,
-    /// `DELREF`: reads the id of the first entry that stays.
-    FindFirst,
-    /// `DELREF`: acknowledges up to this id for the busy group at this index. That includes entries
-    /// which were deleted earlier.
-    Release(usize, StreamId),
     Reply,
 }
 
@@ -144,10 +139,7 @@ impl Trimming {
     fn read(&mut self, requester: &mut Requester) -> Step<TrimStage> {
         let left = self.wanted - self.removed;
         let Some((first, mut last)) = self.unread.filter(|_| left > 0) else {
-            let releases = self.references == References::Delete
-                && self.removed > 0
-                && !self.stream.busy_groups.is_empty();
-            return Ok(if releases { TrimStage::FindFirst } else { TrimStage::Reply });
+            return Ok(TrimStage::Reply);
         };
         if self.references == References::Respect {
             last = last.min(self.stream.read_by_all);
@@ -165,23 +157,7 @@ impl Trimming {
         let next = ids.last().filter(|_| ids.len() == count).and_then(|id| id.next());
         self.unread = next.map(|next| (next, last));
         self.batch = ids;
-        Ok(match self.references {
-            References::Respect => TrimStage::VisitGroup(0, StreamId(0)),
-            _ => TrimStage::RemoveFront,
-        })
-    }
-
-    /// Reads the ids of a group's pending entries in `range`, at most `width` of them.
-    fn read_pending(
-        &self,
-        requester: &mut Requester,
-        group: &[u8],
-        range: [StreamId; 2],
-    ) -> Step<Option<Vec<StreamId>>> {
-        let millis = requester.context.now.as_millis() as usize;
-        self.read_ids(requester, KeyCommand::XPending, self.width, |words| {
-            push_ids(words.number(millis).push(group), &range);
-        })
+        Ok(TrimStage::VisitGroup(0, StreamId(0)))
     }
 
     fn visit_group(
@@ -196,8 +172,15 @@ impl Trimming {
             self.batch.truncate(self.wanted - self.removed);
             return Ok(TrimStage::RemoveFront);
         };
+        if self.references == References::Delete {
+            self.stream.acknowledge(requester, group, &self.batch)?;
+            return Ok(next_group);
+        }
+        let millis = requester.context.now.as_millis() as usize;
         let count = self.width;
-        let pending = self.read_pending(requester, group, [from.max(self.batch[0]), last])?;
+        let pending = self.read_ids(requester, KeyCommand::XPending, count, |words| {
+            push_ids(words.number(millis).push(group), &[from.max(self.batch[0]), last]);
+        })?;
         let Some(pending) = pending else {
             self.width = count / 2;
             return Ok(self.stage);
@@ -229,42 +212,7 @@ impl Trimming {
             self.stream.remove(requester, KeyCommand::XDel, |it| push_ids(it, &self.batch))?;
             self.removed += self.batch.len();
         }
-        self.batch.clear();
         Ok(TrimStage::Read)
-    }
-
-    fn find_first(&mut self, requester: &mut Requester) -> Step<TrimStage> {
-        let first = self.read_ids(requester, KeyCommand::XRange, 1, |words| {
-            words.push("-").push("+").push("COUNT");
-        })?;
-        let first = first.and_then(|ids| ids.first().copied());
-        let bound = self.trim.kept.and_then(|kept| match kept {
-            Kept::From(bound) => Some(bound),
-            Kept::Newest(_) => None,
-        });
-        let end = first.into_iter().chain(bound).min();
-        Ok(TrimStage::Release(0, end.map_or(StreamId::MAX, |end| StreamId(end.0 - 1))))
-    }
-
-    /// Reads a batch of a group's pending entries up to `last`, or acknowledges that batch.
-    fn release(
-        &mut self,
-        requester: &mut Requester,
-        index: usize,
-        last: StreamId,
-    ) -> Step<TrimStage> {
-        let Some(group) = self.stream.busy_groups.get(index) else { return Ok(TrimStage::Reply) };
-        if !self.batch.is_empty() {
-            self.stream.acknowledge(requester, group, &self.batch)?;
-            let has_more = std::mem::take(&mut self.batch).len() == self.width;
-            return Ok(TrimStage::Release(index + usize::from(!has_more), last));
-        }
-        match self.read_pending(requester, group, [StreamId(0), last])? {
-            None => self.width /= 2,
-            Some(pending) if pending.is_empty() => return Ok(TrimStage::Release(index + 1, last)),
-            Some(pending) => self.batch = pending,
-        }
-        Ok(self.stage)
     }
 }
 
@@ -280,8 +228,6 @@ impl Work for Trimming {
             TrimStage::VisitGroup(index, from) => self.visit_group(requester, index, from)?,
             TrimStage::RemoveFront => self.remove_front(requester)?,
             TrimStage::RemoveRest => self.remove_rest(requester)?,
-            TrimStage::FindFirst => self.find_first(requester)?,
-            TrimStage::Release(index, last) => self.release(requester, index, last)?,
             TrimStage::Reply => {
                 return Err(self.added.take().map_or(Stop::count(self.removed), Stop::Reply));
             }

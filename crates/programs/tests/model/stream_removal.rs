@@ -44,11 +44,7 @@ proptest! {
         let removed = entries.iter().copied().filter(|id| (!by_id || *id < threshold) && !(respects && is_needed(id)));
         let removed: Vec<u32> = removed.take(if limit == 0 { excess } else { excess.min(limit) }).collect();
         entries.retain(|id| !removed.contains(id));
-        if !respects && !removed.is_empty() {
-            let first = entries.first().copied().unwrap_or(u32::MAX);
-            let end = if by_id { first.min(threshold) } else { first };
-            groups.iter_mut().for_each(|(_, pending)| pending.retain(|id| *id >= end));
-        }
+        groups.iter_mut().for_each(|(_, pending)| pending.retain(|id| !removed.contains(id)));
 
         let (kept, option) = (if by_id { "MINID" } else { "MAXLEN" }, if respects { "ACKED" } else { "DELREF" });
         let reply = bench.run(ProgramKind::XTrim, &format!("s {kept} ~ {threshold} LIMIT {limit} {option}"));
