@@ -153,6 +153,9 @@ fn the_merged_snapshots_of_coordinators_begin_a_cluster_with_a_leader() {
     let mut cluster = old.cluster(4, &strict(&["--log-dir", "--leave-timeout", "0s"]));
     change(&cluster.nodes[0]);
     assert_eq!(cluster.nodes[0].client().ask(&format!("FUNCTION LOAD {LIBRARY}")), "$1");
+    // A node records that it has all its keys at the first probe after the rebalancing.
+    cluster.wait_ready();
+    std::thread::sleep(Duration::from_secs(1));
     stop_all(&mut cluster);
     assert!(merge(&old.of("part"), &old, &["n0", "n1", "n2"]).contains("the member n3"));
 
