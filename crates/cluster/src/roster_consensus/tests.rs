@@ -395,7 +395,14 @@ fn terms_from_an_earlier_roster_are_decided_unless_their_group_has_changed() {
     use ringlane_cluster_types::term::{Members, Term};
     use ringlane_ring::Arcs;
 
-    let group = |slots, number| GroupTerm {
+    let arc = |ends: [u32; 2]| {
+        let mut bytes = Vec::new();
+        [1, ends[0], ends[1]]
+            .into_iter()
+            .for_each(|it| ringlane_types::wire::Writer::put_u32(&mut bytes, it));
+        Arcs::read(&mut Reader::new(&bytes)).unwrap()
+    };
+    let group = |ends, number| GroupTerm {
         term: Term {
             number,
             leader: key("a").into(),
@@ -405,10 +412,10 @@ fn terms_from_an_earlier_roster_are_decided_unless_their_group_has_changed() {
             learner: None,
         },
         leader_boot: Boot(1),
-        arcs: Arcs::of_slots([slots]),
+        arcs: arc(ends),
         ends: Vec::new(),
     };
-    let both = |first, second| vec![group(0..=99, first), group(100..=16383, second)];
+    let both = |first, second| vec![group([0, 99], first), group([100, u32::MAX], second)];
     let mut world = World::with_members(1, &["a", "b", "c"]);
     let roster = |world: &World| world.nodes[&key("a")].consensus.roster().unwrap().clone();
     let decide = |world: &mut World, at, parent, groups| {
@@ -418,7 +425,7 @@ fn terms_from_an_earlier_roster_are_decided_unless_their_group_has_changed() {
     let parent = roster(&world).digest();
     decide(&mut world, "a", parent, both(1, 1));
     let parent = roster(&world).digest();
-    decide(&mut world, "a", parent, vec![group(0..=99, 2)]);
+    decide(&mut world, "a", parent, vec![group([0, 99], 2)]);
     decide(&mut world, "b", parent, both(3, 3));
     assert_eq!(roster(&world).groups(), both(2, 3));
     let parent = roster(&world).digest();
