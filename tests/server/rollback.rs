@@ -359,23 +359,19 @@ fn a_full_node_runs_every_write_that_is_not_marked_denyoom() {
         let is_tried = WRITES_WHEN_FULL.split("; ").any(|line| line.starts_with(&start));
         assert!(!is_due || is_tried || matches!(name, "evalsha" | "fcall"), "{name} is not tried");
     }
-    let value = "x".repeat(100);
-    for tag in TAGS {
-        ('a'..='j').for_each(|key| _ = run(client, &format!("SET {tag}{key} {value}")));
-        for number in 1..=40 {
-            let adds =
-                "RPUSH #list N; SADD #set N; ZADD #ranks N N; HSET #hash N 1; XADD #log N a 1";
-            exec(client, &adds.replace('#', tag).replace('N', &number.to_string()));
-        }
-        run(client, &format!("XGROUP CREATE {tag}log g 0"));
-    }
     let mut next = 0;
-    for (tag, other) in TAGS.into_iter().zip(TAGS.into_iter().cycle().skip(1)) {
-        for line in WRITES_WHEN_FULL.split("; ") {
-            [100, 1].into_iter().for_each(|bytes| fill_with_strings(client, bytes, &mut next));
-            let line = line.replace('#', tag).replace('%', other);
-            let reply = run(client, &line);
-            assert!(!reply.starts_with('-'), "{line}: {reply}");
-        }
+    for (line, tags) in WRITES_WHEN_FULL.split("; ").zip(TAGS.windows(2).cycle()) {
+        // The overdraft is limited, so each command gets a node that has not used it.
+        assert_eq!(run(client, "FLUSHALL"), "+OK");
+        let strings = ('a'..='j').map(|key| format!("SET #{key} {}", "x".repeat(100)));
+        let adds = "RPUSH #list ?; SADD #set ?; ZADD #ranks ? ?; HSET #hash ? 1; XADD #log ? a 1";
+        let adds = (1..=40).map(|number| adds.replace('?', &number.to_string()));
+        let group = "XGROUP CREATE #log g 0; XREADGROUP GROUP g c COUNT 5 STREAMS #log >";
+        let keys = Vec::from_iter(strings.chain(adds).chain([group.into()]));
+        exec(client, &keys.join("; ").replace('#', tags[0]));
+        [8000, 100, 1].into_iter().for_each(|bytes| fill_with_strings(client, bytes, &mut next));
+        let line = line.replace('#', tags[0]).replace('%', tags[1]);
+        let reply = run(client, &line);
+        assert!(!reply.starts_with('-'), "{line}: {reply}");
     }
 }

@@ -18,6 +18,10 @@ pub(crate) fn guarded(program: impl Program + 'static) -> Box<dyn Program> {
 }
 
 impl<P: Program> Program for Guarded<P> {
+    fn only_moves(&self) -> bool {
+        self.program.only_moves()
+    }
+
     fn next(&mut self, context: &ProgramContext) -> ProgramStep<'_> {
         match self.error {
             Some(error) => ProgramStep::Done(error.response()),
