@@ -502,10 +502,10 @@ impl Shard {
         self.observers.notify_changes(from, reported);
     }
 
-    /// Reports the request after the first `from` changes as one more, if it has used its `version`.
+    /// Reports the request after the first `from` changes as one more, if it has taken a version.
     /// All writes of a cluster's transaction have the same, so only the first shows in the record.
-    pub fn confirm_change(&mut self, from: usize, version: u64) {
-        if self.versions.next_version() != version {
+    pub fn confirm_change(&mut self, from: usize) {
+        if self.versions.is_taken {
             self.observers.confirm_changes(from);
         }
     }

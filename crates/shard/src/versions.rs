@@ -23,6 +23,8 @@ pub(crate) struct Versions {
     next_cas: u64,
     /// The distance between this core's tokens; 0 if coordinators choose the versions.
     cas_step: u64,
+    /// Whether a change has taken a version since [`Versions::set_next_version`].
+    pub(super) is_taken: bool,
     /// The part of the change count that no other counter implies.
     other_changes: u64,
     /// Deletions that replicas may have missed; `None` without replication.
@@ -34,12 +36,20 @@ impl Versions {
     /// The versions of core `core` of `core_count`, whose tokens differ from those of other cores.
     pub(crate) fn new(core: u32, core_count: u32) -> Self {
         let (next_cas, cas_step) = (u64::from(core) + 1, core_count.into());
-        Self { next_cas, cas_step, other_changes: 0, tombstones: None, tokens: Tokens::default() }
+        Self {
+            next_cas,
+            cas_step,
+            is_taken: false,
+            other_changes: 0,
+            tombstones: None,
+            tokens: Tokens::default(),
+        }
     }
 
     pub(super) fn take_cas(&mut self) -> u64 {
         let cas = self.next_cas;
         self.next_cas += self.cas_step;
+        self.is_taken = true;
         cas
     }
 
@@ -98,6 +108,7 @@ impl Versions {
     #[inline(always)]
     pub(super) fn set_next_version(&mut self, version: u64) {
         self.next_cas = version;
+        self.is_taken = false;
     }
 }
 

@@ -204,7 +204,7 @@ impl Records for ShardRecords<'_> {
         let reply = self.shard.execute_as(request, version.0, now);
         codec::append_response(&reply, response);
         if self.shard.is_followed() {
-            self.shard.confirm_change(recorded, version.0);
+            self.shard.confirm_change(recorded);
         }
     }
 
