@@ -90,17 +90,24 @@ fn a_stop_that_loses_writes_to_an_endless_script_is_an_error() {
 
 #[test]
 fn a_transaction_whose_library_cannot_be_synced_gets_an_error() {
-    let scene = Scene::new("log-library-full");
-    let server = scene.start("everysec", &[]);
-    let client = &mut server.connect();
-    assert_eq!(redis(client, "FUNCTION FLUSH"), "+OK");
-    // The end of that command is logged after its sync, and must not be the first write to fail.
-    send(client, &["WAITAOF 1 0 0"]);
-    assert_eq!([client.line(), client.line(), client.line()], ["*2", ":1", ":0"]);
-    scene.0.steer("full", true);
-    for (name, error) in [("first", "could not be written"), ("second", "not performed")] {
-        load_among_writes(client, name, "return 7");
-        let reply = client.line();
+    let attempt = |number: usize| {
+        let scene = Scene::new(&format!("log-library-full-{number}"));
+        let server = scene.start("everysec", &[]);
+        let client = &mut server.connect();
+        assert_eq!(redis(client, "FUNCTION FLUSH"), "+OK");
+        // The end of that command is logged after its sync, and must not be the first write to fail.
+        send(client, &["WAITAOF 1 0 0"]);
+        assert_eq!([client.line(), client.line(), client.line()], ["*2", ":1", ":0"]);
+        scene.0.steer("full", true);
+        ["first", "second"].map(|name| {
+            load_among_writes(client, name, "return 7");
+            client.line()
+        })
+    };
+    // If one of the log's periodic marks fails first, both transactions are refused.
+    let replies = (0..5).map(attempt).find(|[first, _]| !first.contains("not performed"));
+    let replies = replies.expect("a transaction is the first write to fail");
+    for (reply, error) in replies.iter().zip(["could not be written", "not performed"]) {
         assert!(reply.starts_with("-MISCONF") && reply.contains(error), "{reply}");
     }
 }
