@@ -124,8 +124,11 @@ fn a_sentinel_port_has_no_data_and_no_messages_of_applications() {
         let service = format!("master1:name=b,status=ok,address={},slaves=0", server.address());
         assert!(info.contains("redis_mode:sentinel\r") && info.contains(&service), "{info}");
         assert!(!info.contains("role:") && !info.contains("db0:"), "{info}");
+        for option in ["ON OPTIN", "ON BCAST", "OFF"] {
+            assert_eq!(client.ask(&format!("CLIENT TRACKING {option}")), "+OK");
+        }
         let refused = "GET key,MGET key key,SET key new,DEL key,MULTI,FLUSHALL,KEYS *,MONITOR,\
-                       PUBLISH a b,SSUBSCRIBE a,CLIENT TRACKING ON BCAST,CLUSTER SLOTS,EVAL x 0";
+                       PUBLISH a b,SSUBSCRIBE a,CLIENT CACHING YES,CLUSTER SLOTS,EVAL x 0";
         for command in refused.split(',').chain([&*long_set]) {
             let reply = call(&mut client, command);
             assert!(reply.starts_with("-ERR unknown command"), "{command:.20}: {reply}");

@@ -199,6 +199,8 @@ impl RespDecoder {
             ClientNoEvict => {
                 self.about.get_or_insert_default().is_no_evict = is_on(call.argument()?)?
             }
+            // valkey-go asks a sentinel for it too, which has no keys to track.
+            ClientTracking if self.port_role() == super::port_role::PortRole::Sentinel => {}
             ClientTracking => return self.choose_tracking(call),
             ClientCaching => self.choose_caching(call.argument()?)?,
             ClientGetRedir => return Ok(call.data(|reply| reply.integer(self.redirect()))),

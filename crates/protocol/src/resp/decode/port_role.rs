@@ -39,7 +39,7 @@ impl RespDecoder {
             || matches!(command, Auth | Hello | Ping | Quit | Reset | Info | Role | AclWhoAmI)
             || matches!(command, Subscribe | Unsubscribe | PSubscribe | PUnsubscribe)
             || matches!(command, ClientId | ClientInfo | ClientGetName | ClientSetName)
-            || matches!(command, ClientSetInfo | ClientCapa | ClientNoEvict)
+            || matches!(command, ClientSetInfo | ClientCapa | ClientNoEvict | ClientTracking)
             || command.spec().command.name.starts_with("SENTINEL")
     }
 }
