@@ -158,7 +158,7 @@ fn a_node_on_ipv6_serves_and_a_renewed_certificate_is_trusted() {
     work.refuses("init add ::1", "exists already");
     work.refuses("init add ::2", "standalone");
     fs::remove_dir_all(work.path("::1")).unwrap();
-    work.run("init add ::1");
+    assert!(work.run("init add ::1").contains("copy only cert.pem and key.pem"));
     assert!(read("cert.pem") != certificate && read("ringlane.toml") == settings);
     let _node = work.start("::1");
     work.wait_for_reply(&format!("set key 1 --address [::1]:{port}"), "stored");

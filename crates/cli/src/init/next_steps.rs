@@ -49,12 +49,22 @@ pub(super) fn after_add(plan: &Plan, dir: &Path, host: &Host, is_new: bool) -> S
         ),
         false => String::new(),
     };
+    let renewal = match is_new {
+        true => "",
+        false => {
+            "This host was added before. To renew its certificate, copy only cert.pem and key.pem to its
+former directory, and keep that: it may hold the data. The node reloads them without a restart.
+The steps below set the host up again from nothing.
+
+"
+        }
+    };
     let notes = notes(plan);
     format!(
         "Wrote {path}. If you have changed settings, users or the cluster key on the hosts,
 make the same changes there.
 
-{start}{join}{notes}"
+{renewal}{start}{join}{notes}"
     )
 }
 
