@@ -1,7 +1,7 @@
 //! Quorum reads: finds the newest record in a read quorum and stores it locally.
 //!
 //! If a write will be computed from the record, the replicas also promise the write's version; see
-//! [`promises`](crate::local_replica::promises).
+//! [`promises`](ringlane_cluster::promises).
 //!
 //! The request carries the local version, and a replica sends its record only if the version
 //! differs. A newer record is merged into the local store at once, so in the end the local record
