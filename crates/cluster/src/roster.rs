@@ -116,7 +116,7 @@ pub enum RosterChange {
         version: u16,
     },
     /// Begin or settle terms of the replicated log. They are void under any other roster, unless they are
-    /// [carried over](Roster::carry_over) to it.
+    /// carried over to it.
     Terms {
         /// The digest of the roster that the terms were derived from.
         parent: u64,
