@@ -47,7 +47,6 @@ use shared_snapshots::{SaveBacklogs, SharedSnapshots};
 use shared_users_file::SharedUsersFile;
 use watchers::Watchers;
 
-pub mod clock;
 pub mod condition;
 pub(crate) mod core_conditions;
 pub mod live_changes;
@@ -58,7 +57,7 @@ mod settings;
 pub(crate) mod topology;
 
 pub use ringlane_shared::{
-    audit, quota, shared_backups, shared_journal, shared_snapshots, shared_users_file,
+    audit, clock, quota, shared_backups, shared_journal, shared_snapshots, shared_users_file,
 };
 pub(crate) use ringlane_shared::{published_stats, watchers};
 

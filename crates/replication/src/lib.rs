@@ -26,6 +26,7 @@
 pub mod checkpoint;
 pub mod commits;
 pub mod cores;
+pub mod divider;
 pub mod host;
 mod legacy;
 pub mod protocol;

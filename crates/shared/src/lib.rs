@@ -1,4 +1,4 @@
-//! What the cores of a node share with each other and with its other threads: quotas, and
+//! What the cores of a node share with each other and with its other threads: the clock, quotas, and
 //! the queues and records of rare work. Each part stands alone, and `ringlane-core` combines them.
 //!
 //! This crate is internal to Ringlane and has no stable API.
@@ -6,6 +6,7 @@
 #![deny(missing_docs, unreachable_pub)]
 
 pub mod audit;
+pub mod clock;
 pub mod published_stats;
 pub mod quota;
 pub mod register;

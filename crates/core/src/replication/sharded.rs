@@ -1,4 +1,3 @@
 //! What a core does only in a sharded store, which has several groups.
 
-pub(crate) mod divider;
 pub(crate) mod spread_core;

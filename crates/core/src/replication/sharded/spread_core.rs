@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use super::divider::Divider;
 use crate::context::CoreContext;
 use crate::links::LinkTable;
 use ringlane_cluster_types::flushed::Flushed;
@@ -14,6 +13,7 @@ use ringlane_coordinator::{Coordinator, ServiceStart};
 use ringlane_engine::Engine;
 use ringlane_journal::{JournalRecord, JournalRecords};
 use ringlane_replication::cores::Cores;
+use ringlane_replication::divider::Divider;
 use ringlane_replication::shared::{
     GroupKey, LeaderOrder, LeaderReport, LogStart, Order, REPLICATOR_CORE, Report,
     SharedReplication, TIME_EVERY,

@@ -2,16 +2,16 @@
 
 use std::mem;
 
+use crate::shared::GroupKey;
 use ringlane_cluster_types::flushed::Flushed;
 use ringlane_cluster_types::version::Version;
 use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
-use ringlane_replication::shared::GroupKey;
 use ringlane_ring::{ArcIndex, Arcs, Point};
 use ringlane_types::key::{Databases, Key};
 
 /// The changes that a core has yet to report.
 #[derive(Debug, Default)]
-pub(crate) struct Divider {
+pub struct Divider {
     logs: Vec<GroupLog>,
     index: ArcIndex,
     /// The tag of the transaction that is between two slices, and the records of that tag since it began.
@@ -27,19 +27,21 @@ struct GroupLog {
 }
 
 impl Divider {
-    pub(crate) fn add(&mut self, arcs: Arcs, flushed: Flushed) {
+    /// Begins the log of a group that has these `arcs`, and has logged the flushes up to `flushed`.
+    pub fn add(&mut self, arcs: Arcs, flushed: Flushed) {
         self.logs.push(GroupLog { arcs, records: Vec::new(), flushed });
         self.index = ArcIndex::new(self.logs.iter().map(|log| &log.arcs));
     }
 
-    pub(crate) fn remove(&mut self, group: GroupKey) {
+    /// Drops the log of a group that the node no longer leads.
+    pub fn remove(&mut self, group: GroupKey) {
         let log = self.logs.remove(self.index.find(group).expect("the group has been added"));
         assert!(log.records.is_empty(), "RecordsReachLog: its last changes have been reported");
         self.index = ArcIndex::new(self.logs.iter().map(|log| &log.arcs));
     }
 
     /// Gives each of the `records` to its group. Those of the `held` tag wait, so that an entry has whole transactions.
-    pub(crate) fn divide(
+    pub fn divide(
         &mut self,
         records: &[u8],
         held: Option<Point>,
@@ -78,12 +80,12 @@ impl Divider {
     }
 
     /// Bytes that the transaction which is between two slices has logged.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         self.held.as_ref().map_or(0, |(_, records)| records.len())
     }
 
     /// Gives a flush to all logs that lack it.
-    pub(crate) fn add_flush(&mut self, databases: Databases, version: Version) {
+    pub fn add_flush(&mut self, databases: Databases, version: Version) {
         for log in &mut self.logs {
             if log.flushed.add(&Flushed::of(databases, version)) {
                 JournalRecord::Flush(databases, Some(version.0)).put(&mut log.records);
@@ -92,7 +94,7 @@ impl Divider {
     }
 
     /// Takes the records of each group, even if there are none.
-    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = (GroupKey, Vec<u8>)> {
+    pub fn take_all(&mut self) -> impl Iterator<Item = (GroupKey, Vec<u8>)> {
         self.logs.iter_mut().map(|log| (log.arcs.first(), mem::take(&mut log.records)))
     }
 }
