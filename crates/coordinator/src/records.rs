@@ -241,6 +241,9 @@ pub trait Records {
     /// Overrides how the changes after the first `from` are notified, as a program requests.
     fn notify_changes(&mut self, _from: usize, _reported: EventOverride) {}
 
+    /// Hides the changes after the first `from`. If `has_earlier` ones, subscribers are disconnected.
+    fn withdraw_changes(&mut self, _from: usize, _has_earlier: bool) {}
+
     /// Whether a new record can be stored without evicting another.
     fn has_capacity(&self) -> bool {
         true

@@ -91,6 +91,20 @@ fn each_write_of_a_transaction_or_script_is_announced_once() {
 }
 
 #[test]
+fn a_long_script_that_starts_again_never_repeats_its_events_in_silence() {
+    let script = "for i = 1, 3000 do redis.call('incr', KEYS[1]) end redis.call('del', '{0}')";
+    for mut cluster in clusters() {
+        let mut subscriber = subscribe(&mut cluster, 0);
+        let mut client = Connection::open(&mut cluster.simulation, 1, 1).unwrap();
+        client.call(&mut cluster.simulation, &[vec!["EVAL", script, "1", "0"]]).unwrap();
+        assert_eq!(cluster.call(1, "INCRBY 0 0"), RedisReply::Number(3000));
+        let events = heard(&mut cluster, &mut subscriber);
+        let count = events.map(|events| events[0].matches("incrby").count());
+        assert!(matches!(count, None | Some(3001)), "{count:?}");
+    }
+}
+
+#[test]
 fn a_key_that_is_overwritten_just_after_its_deadline_has_expired() {
     for mut cluster in clusters() {
         let mut subscriber = subscribe(&mut cluster, 0);

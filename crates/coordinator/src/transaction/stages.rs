@@ -65,6 +65,8 @@ pub(crate) struct Run {
     is_overtaken: bool,
     /// A key has been written here since the replicas were asked for it.
     has_newer_records: bool,
+    /// Earlier slices have made changes that clients are notified of.
+    has_events: bool,
     /// Bytes of the values of the transaction's keys.
     value_bytes: usize,
     steps: Steps,
@@ -81,6 +83,7 @@ impl Run {
             began: now,
             is_overtaken: false,
             has_newer_records: false,
+            has_events: false,
             value_bytes: 0,
             steps: Steps::default(),
         }
@@ -164,9 +167,12 @@ impl StepRunner<'_> {
         while outcome.is_none() && !work.slice.is_spent(turn) {
             outcome = self.advance(run, &mut work, task, turn);
         }
-        // A trial is undone and runs again, so subscribers would hear its writes twice.
-        if run.steps.is_trial {
-            turn.store.notify_changes(recorded, ringlane_types::program::EventOverride::Not);
+        // A run that is undone may run again, so subscribers would hear its writes twice.
+        if run.steps.is_trial || matches!(run.stage, RunStage::Removing(_) | RunStage::Restoring(_))
+        {
+            turn.store.withdraw_changes(recorded, std::mem::take(&mut run.has_events));
+        } else {
+            run.has_events |= turn.store.changes_recorded() > recorded;
         }
         if let Some(Ok(())) = outcome {
             self.legacy.open_own(

@@ -318,6 +318,13 @@ impl Records for ShardRecords<'_> {
         self.shard.notify_changes(from, reported);
     }
 
+    fn withdraw_changes(&mut self, from: usize, has_earlier: bool) {
+        self.shard.notify_changes(from, EventOverride::Not);
+        if has_earlier {
+            self.shard.record_unknown_changes();
+        }
+    }
+
     fn work(&self) -> u32 {
         self.shard.work()
     }
