@@ -255,6 +255,17 @@ fn the_events_of_a_command_do_not_depend_on_the_size_of_its_collection() {
 }
 
 #[test]
+fn a_result_that_replaces_its_target_announces_the_default_ttl() {
+    let flags = ["-t", "2", "--notify-keyspace-events", "KAn", "--default-ttl", "100"];
+    let server = Server::start(&flags);
+    let reported = &mut subscriber(&server, &["__keyspace@0__:key"]);
+    let client = &mut server.connect();
+    run(client, "SADD other a");
+    assert_eq!(events_of("SUNIONSTORE key other", client, reported), "new sunionstore expire");
+    assert_eq!(events_of("SUNIONSTORE key other", client, reported), "sunionstore expire");
+}
+
+#[test]
 fn a_key_expires_before_the_write_that_finds_it_expired() {
     let server = Server::start(&["-t", "2", "--notify-keyspace-events", "K$x"]);
     let reported = &mut subscriber(&server, &["__keyspace@0__:key"]);

@@ -102,7 +102,7 @@ impl Target {
             _ => KeyCommand::ZAdd,
         };
         let reported = match self.batches == 0 && *key == self.key {
-            true if self.replaces => EventOverride::Only(self.event),
+            true if self.replaces => EventOverride::Replacing(self.event),
             true => EventOverride::As(self.event),
             false => EventOverride::Not,
         };

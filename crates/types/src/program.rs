@@ -164,6 +164,8 @@ pub enum EventOverride {
     AsUsual,
     /// The given event.
     As(KeyEvent),
+    /// The given event, for a key that the command has deleted only to replace it, so that it is not new.
+    Replacing(KeyEvent),
     /// Only the given event, whether or not the request changes its key.
     Only(KeyEvent),
     /// No event: another request reports the change.

@@ -115,6 +115,8 @@ struct Terms {
     names_version: bool,
     /// The request sets a deadline.
     names_deadline: bool,
+    /// The key is missing only because the same command has deleted it.
+    replaces: bool,
 }
 
 /// The fields compared to detect a change: version, deadline and marks.
@@ -149,7 +151,7 @@ impl Terms {
         };
         let joins = |mode| matches!(mode, StoreMode::Append | StoreMode::Prepend);
         let names_deadline = matches!(operation, Operation::Store(store) if !joins(store.mode));
-        Self { cause: Cause::Client, names_version, names_deadline }
+        Self { cause: Cause::Client, names_version, names_deadline, replaces: false }
     }
 }
 
@@ -172,6 +174,7 @@ impl Becomes {
                 if is_value && event != KeyEvent::Expire {
                     let is_set = is_new || has_other || terms.names_deadline;
                     let sets_deadline = is_set && deadline != Deadline::NEVER;
+                    let is_new = is_new && !terms.replaces;
                     Some(KeyChange { is_new, sets_deadline, ..KeyChange::only(event) })
                 } else if deadline == Deadline::NEVER {
                     has_other.then_some(KeyChange::only(KeyEvent::Persist))
@@ -279,6 +282,10 @@ impl Observers {
         let event = match reported {
             EventOverride::AsUsual => return,
             EventOverride::As(name) => return self.name_changes(from, name),
+            EventOverride::Replacing(name) => {
+                self.revise_terms(from, |terms| terms.replaces = true);
+                return self.name_changes(from, name);
+            }
             EventOverride::Only(event) => Some(event),
             EventOverride::Not => None,
         };
@@ -303,9 +310,13 @@ impl Observers {
 
     /// Makes the requests after the first `from` count as changes, even if they have left the version as it was.
     pub(crate) fn confirm_changes(&mut self, from: usize) {
+        self.revise_terms(from, |terms| terms.names_version = true);
+    }
+
+    fn revise_terms(&mut self, from: usize, revise: fn(&mut Terms)) {
         for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded[from..]) {
             if let Recorded::Key { becomes: Becomes::Changed { terms, .. }, .. } = recorded {
-                terms.names_version = true;
+                revise(terms);
             }
         }
     }
@@ -376,7 +387,12 @@ impl Observers {
             self.journal_replica(key, hash, now, items, versions);
         }
         if self.feed.is_some() && !is_intent(key) {
-            let terms = Terms { cause: Cause::Replica, names_version: false, names_deadline: true };
+            let terms = Terms {
+                cause: Cause::Replica,
+                names_version: false,
+                names_deadline: true,
+                replaces: false,
+            };
             self.record_change((key, hash), KeyEvent::Set, terms, now, items, versions);
         }
     }
