@@ -820,6 +820,15 @@ fn form_full() -> (Cluster, Vec<u32>) {
 }
 
 #[test]
+fn a_full_cluster_renames_a_key() {
+    let (mut cluster, keys) = form_full();
+    assert!(keys.len() < 700, "the nodes are full");
+    for key in &keys[..20] {
+        assert_eq!(cluster.call(0, &format!("RENAMENX {key} {{{key}}}new")), Number(1));
+    }
+}
+
+#[test]
 fn nodes_that_leave_a_full_cluster_wait_and_serve_until_their_keys_fit() {
     for (fault, node, delay) in [
         (Fault::Pause, 1, SECOND / 50),

@@ -159,6 +159,9 @@ impl<S: Records, O: Effects> Keyspace for TagKeys<'_, '_, '_, '_, S, O> {
 
     fn execute(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Halt> {
         if self.later.is_none() {
+            if asked.only_moves && asked.request.operation.may_change() {
+                self.work.transaction.frees_first.get_or_insert(true);
+            }
             let recorded = self.turn.store.changes_recorded();
             self.turn.store.count_reads(asked.counts_reads);
             let begun = self.begin(&asked.request, response);
