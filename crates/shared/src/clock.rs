@@ -111,16 +111,11 @@ impl Clock {
         sequence.fetch_add(1, SeqCst);
     }
 
-    /// Follows a change of the system clock. For standalone nodes.
-    pub fn track_system_clock(&self) {
+    /// Follows a change of the system clock, on a standalone node. Returns the milliseconds of a step.
+    pub fn track_system_clock(&self) -> Option<i64> {
         let adjustment = self.reading().standalone_adjustment();
         self.adjust(adjustment);
-        if let ClockAdjustment::Step { millis } = adjustment {
-            let seconds = millis as f64 / 1000.0;
-            log::warn!(kind = "clock";
-                "the system clock has changed by {seconds:+.1} s: keys now expire by the new time"
-            );
-        }
+        if let ClockAdjustment::Step { millis } = adjustment { Some(millis) } else { None }
     }
 
     /// The uptime, and the timescale in effect at it.

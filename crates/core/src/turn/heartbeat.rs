@@ -42,8 +42,14 @@ impl Core {
         if self.number == 0 {
             cx.node.log_withheld();
             // A standalone node follows its system clock once it has loaded its data.
-            if cx.node.config.cluster.is_none() && cx.engine.service() == LoadingState::Full {
-                cx.node.clock.track_system_clock();
+            if cx.node.config.cluster.is_none()
+                && cx.engine.service() == LoadingState::Full
+                && let Some(millis) = cx.node.clock.track_system_clock()
+            {
+                let seconds = millis as f64 / 1000.0;
+                log::warn!(kind = "clock";
+                    "the system clock has changed by {seconds:+.1} s: keys now expire by the new time"
+                );
             }
         }
         if let Some(replicating) = &mut self.replicating {
