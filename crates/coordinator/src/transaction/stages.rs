@@ -115,6 +115,16 @@ impl Run {
         }
     }
 
+    /// Withdraws the events of a run that is undone, since it may run again. Those after `recorded` are new.
+    fn review_events(&mut self, recorded: usize, store: &mut impl Records) {
+        let is_undone = matches!(self.stage, RunStage::Removing(_) | RunStage::Restoring(_));
+        if is_undone || self.steps.is_trial {
+            store.withdraw_changes(recorded, std::mem::take(&mut self.has_events));
+        } else {
+            self.has_events |= store.changes_recorded() > recorded;
+        }
+    }
+
     /// Starts to undo the run, unless its outcome is decided.
     fn refuse<S: Records, O>(&mut self, refusal: Refusal, turn: &mut Turn<'_, S, O>) {
         match self.stage {
@@ -167,13 +177,7 @@ impl StepRunner<'_> {
         while outcome.is_none() && !work.slice.is_spent(turn) {
             outcome = self.advance(run, &mut work, task, turn);
         }
-        // A run that is undone may run again, so subscribers would hear its writes twice.
-        if run.steps.is_trial || matches!(run.stage, RunStage::Removing(_) | RunStage::Restoring(_))
-        {
-            turn.store.withdraw_changes(recorded, std::mem::take(&mut run.has_events));
-        } else {
-            run.has_events |= turn.store.changes_recorded() > recorded;
-        }
+        run.review_events(recorded, turn.store);
         if let Some(Ok(())) = outcome {
             self.legacy.open_own(
                 task,
