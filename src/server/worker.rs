@@ -32,6 +32,8 @@ pub(super) use moving::MovingCore;
 
 /// With fewer events in a turn, prefetching has too little to overlap.
 const PREFETCHED_EVENTS_MIN: usize = 4;
+/// How long a batch waits for another thread's core: a few turns. After that, it uses the mesh.
+const LOAN_PATIENCE: Duration = Duration::from_millis(5);
 
 /// The parts of the back end that belong to one core, and move with it.
 pub(super) struct CoreEdge {
@@ -118,6 +120,8 @@ impl Worker {
                 break stopped;
             }
             let is_busy = self.group.has_work();
+            let is_idle = !is_busy && !self.net.has_work();
+            self.group.lend(is_idle, &self.minding_snapshots);
             if is_busy || is_measured {
                 self.submit();
             }
@@ -137,6 +141,7 @@ impl Worker {
         // Reaped first, so that the turn sees every change of the node that preceded a request.
         let mut events = mem::take(&mut self.events);
         self.net.reap(&mut events);
+        self.group.gather(LOAN_PATIENCE);
         self.minding_snapshots |= &self.group.begin_turn();
         self.prefetch(&events);
         for event in events.drain(..) {

@@ -29,6 +29,7 @@ use crate::sending::SendContext;
 use crate::stats::Statistics;
 use crate::stats::event_loop::LoopHandle;
 use crate::stats::request_timer::RequestTimer;
+use crate::turn::lending::Lendable;
 use backing::Sidecars;
 use connection_moves::Departures;
 use maintenance_notifications::MaintenanceNotifications;
@@ -36,6 +37,7 @@ use ringlane_engine::Engine;
 use ringlane_metrics::latency::StallCause;
 use ringlane_metrics::stats::ConnectionStats;
 use ringlane_types::hash::HashSecret;
+use ringlane_types::time::Instant;
 
 pub(crate) mod backing;
 mod commands;
@@ -54,7 +56,7 @@ const COMMAND_REQUESTS: u32 = 512;
 
 /// A core's engine and clients.
 pub(crate) struct CoreState {
-    engine: Engine,
+    engine: Lendable<Engine>,
     clients: Clients,
     view: NodeView,
     /// Memory for decoders, reset in every turn.
@@ -112,7 +114,7 @@ impl CoreState {
             statistics: Statistics::new(listeners, view.now()),
             request_timer: RequestTimer::default(),
             event_loop: LoopHandle::new(),
-            engine,
+            engine: Lendable::new(engine),
             view,
         }
     }
@@ -127,8 +129,22 @@ impl CoreState {
         &mut self.engine
     }
 
-    pub(crate) fn into_engine(self) -> Engine {
-        self.engine
+    pub(crate) fn into_engine(mut self) -> Engine {
+        *self.engine.take()
+    }
+
+    pub(crate) fn lend_engine(&mut self) -> Box<Engine> {
+        self.engine.take()
+    }
+
+    /// Takes back the engine, which others have used up to `now`.
+    pub(crate) fn reclaim_engine(&mut self, engine: Box<Engine>, now: Instant) {
+        self.engine.restore(engine);
+        self.view.advance_time(now);
+    }
+
+    pub(crate) fn clients_mut(&mut self) -> &mut Clients {
+        &mut self.clients
     }
 
     #[inline]

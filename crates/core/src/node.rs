@@ -174,6 +174,8 @@ pub struct SharedNode {
     /// node stops.
     owes_goodbye: AtomicBool,
     ended: AtomicBool,
+    /// For each core, where other threads can borrow it.
+    pub(crate) shelves: Box<[ringlane_io::Shelf<crate::turn::lending::LentCore>]>,
     dismissal: OnceLock<Dismissal>,
 }
 
@@ -223,7 +225,6 @@ impl SharedNode {
     /// The shared state of a node that is about to start.
     pub fn new(config: NodeConfig, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, layout, replicated_log } = parts;
-        let detail = config.prefix_delimiter.is_some();
         let clock = Clock::start(host.clone());
         let users = config.auth_file.as_ref().map(|file| file.users.clone());
         Self {
@@ -260,6 +261,8 @@ impl SharedNode {
             faults: Faults::default(),
             thread_count: AtomicUsize::new(config.core_count()),
             cores: (0..config.core_count()).map(|_| CoreLoad::default()).collect(),
+            knobs: Mutex::new(knobs(&config)),
+            shelves: (0..config.core_count()).map(|_| Default::default()).collect(),
             config,
             boot: Boot(clock.now().as_millis()),
             clock,
@@ -271,7 +274,6 @@ impl SharedNode {
             watchers: Watchers::default(),
             silences: Silences::default(),
             script_stats: Default::default(),
-            knobs: Mutex::new(MemcachedKnobs { detail, ..MemcachedKnobs::default() }),
             log_limiter: Mutex::new(LogLimiter::new()),
             members: Mutex::new(None),
             key_outages: AtomicU64::new(0),
@@ -773,6 +775,10 @@ impl SharedNode {
         let since = Duration::from_millis(self.stopping_since_millis.load(Ordering::Relaxed));
         self.clock.uptime().saturating_sub(since)
     }
+}
+
+fn knobs(config: &Config) -> MemcachedKnobs {
+    MemcachedKnobs { detail: config.prefix_delimiter.is_some(), ..MemcachedKnobs::default() }
 }
 
 /// The queues of the write-ahead log, if the node has one.

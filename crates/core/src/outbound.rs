@@ -10,7 +10,7 @@ use ringlane_cluster::flow::Class;
 use ringlane_cluster_types::link::{Peer, PeerBuffer};
 use ringlane_coordinator::ClientRef;
 use ringlane_engine::cluster::PeerOutbox;
-use ringlane_engine::{Convoy, Engine, Outbox, Transaction};
+use ringlane_engine::{Engine, Loan, Outbox, Transaction};
 use ringlane_io::Token;
 use ringlane_metrics::latency::Stopwatch;
 use ringlane_protocol::pipeline::Claim;
@@ -21,14 +21,17 @@ use ringlane_types::request::{Consistency, Request};
 use ringlane_types::time::Instant;
 use std::time::Duration;
 
-/// The other cores of a core's thread. [`Outbox`] documents each method.
+/// The other cores that a core's thread runs or has borrowed. [`Outbox`] documents each method.
 pub(super) trait Neighbours {
     fn shard(&self, core: u32) -> Option<&Shard>;
 
     fn engine(&mut self, core: u32, writes: bool) -> Option<&mut Engine>;
 
-    /// The recent scripts of the thread.
-    fn convoy(&mut self) -> &mut Convoy;
+    fn borrow(&mut self, core: u32, is_urgent: bool) -> Loan;
+
+    fn is_borrowed(&self, core: u32) -> bool;
+
+    fn await_core(&mut self, core: u32);
 }
 
 /// The outgoing paths from this core to other cores and nodes.
@@ -150,8 +153,20 @@ impl Outbox for ConnectionOutbox<'_, '_> {
     }
 
     #[inline]
-    fn convoy(&mut self) -> Option<&mut Convoy> {
-        Some(self.outbound.neighbours.as_mut()?.convoy())
+    fn has_other_threads(&self) -> bool {
+        self.node.thread_count() > 1
+    }
+
+    fn borrow(&mut self, core: u32, is_urgent: bool) -> Loan {
+        self.outbound.neighbours.as_mut().map_or(Loan::Refused, |it| it.borrow(core, is_urgent))
+    }
+
+    fn is_borrowed(&self, core: u32) -> bool {
+        self.outbound.neighbours.as_ref().is_some_and(|it| it.is_borrowed(core))
+    }
+
+    fn await_core(&mut self, core: u32) -> bool {
+        self.outbound.neighbours.as_mut().map(|it| it.await_core(core)).is_some()
     }
 
     #[inline]

@@ -7,11 +7,8 @@
 //! response, so the turn costs one system call and no wake-up. A busy node gives each core a thread
 //! of its own.
 //!
-//! A turn visits only the cores that have work. `moving` hands cores to other threads, and
-//! `waiting` decides how the thread waits between turns.
-//!
-//! Rejected alternative: lending a sleeping core's shard, and moving connections to busy cores.
-//! Transactions, blocked clients and a cluster's links would still wake other threads.
+//! A turn visits only the cores that have work. `borrowing` uses the cores of other threads for a
+//! moment, `moving` hands cores over for good, and `waiting` decides how the thread waits between turns.
 
 use std::cell::RefCell;
 use std::mem;
@@ -22,15 +19,17 @@ use std::time::Duration;
 use crate::links::LinkTable;
 use crate::node::SharedNode;
 use crate::stats::event_loop::EventLoop;
+use crate::turn::lending::LentCore;
 use crate::turn::{Core, TurnOutcome};
+use borrowing::Borrower;
 use member::{Member, ends_operation};
 use moving::Moves;
 use neighbours::OtherMembers;
-use ringlane_engine::Convoy;
 use ringlane_io::{CoreSet, IoEvent, IoQueue, IoRequest, SendOutcome};
 use ringlane_types::time::Instant;
 use waiting::Timers;
 
+mod borrowing;
 mod member;
 mod moving;
 mod neighbours;
@@ -71,7 +70,11 @@ pub struct ThreadCores {
     event_loop: Rc<RefCell<EventLoop>>,
     timers: Timers,
     moves: Moves,
-    convoy: Convoy,
+    borrower: Borrower,
+    /// The cores that are left to other threads.
+    lent: CoreSet,
+    /// The cores that have been borrowed for the next turn.
+    gathered: Vec<(usize, LentCore)>,
     /// A core has written to a neighbour's shard since the cores last logged together.
     has_shared_writes: bool,
     received_bytes: u64,
@@ -83,6 +86,9 @@ impl ThreadCores {
         let (now, uptime) = node.clock.now_with_uptime();
         Self {
             members: node.cores.iter().map(|_| None).collect(),
+            borrower: Borrower::new(node.clone()),
+            lent: CoreSet::default(),
+            gathered: Vec::new(),
             node,
             thread,
             present: CoreSet::default(),
@@ -95,7 +101,6 @@ impl ThreadCores {
             event_loop: Rc::default(),
             timers: Timers::default(),
             moves: Moves::default(),
-            convoy: Convoy::default(),
             has_shared_writes: false,
             received_bytes: 0,
         }
@@ -167,6 +172,7 @@ impl ThreadCores {
         if self.node.is_stopping() {
             self.runnable |= &self.present;
         }
+        self.begin_batch();
         rung
     }
 
@@ -181,11 +187,11 @@ impl ThreadCores {
             member.core.begin_turn(now, micros);
         }
         let running = &mut self.running;
-        let convoy = &mut self.convoy;
+        let borrower = &mut self.borrower;
         let has_shared_writes = &mut self.has_shared_writes;
         (
             &mut member.core,
-            OtherMembers { below, above, running, has_shared_writes, convoy, now, micros },
+            OtherMembers { below, above, running, has_shared_writes, borrower, now, micros },
         )
     }
 
@@ -194,7 +200,9 @@ impl ThreadCores {
     fn deliver(&mut self, number: usize, event: IoEvent<'_>) -> bool {
         self.runnable.insert(number);
         let (core, mut neighbours) = self.enter(number);
-        core.handle(event, &mut neighbours)
+        let has_matched = core.handle(event, &mut neighbours);
+        self.end_loans();
+        has_matched
     }
 
     /// Handles a completion of a connection or link, or of the timer. False if it matches no
@@ -238,6 +246,7 @@ impl ThreadCores {
 
     /// Ends a turn: lets the cores exchange their messages and end their turns.
     pub fn end_turn(&mut self) -> TurnOutcome {
+        self.end_batch();
         self.log_shared_writes();
         self.exchange();
         if self.node.logs_changes {
@@ -284,6 +293,7 @@ impl ThreadCores {
                 if !core.exchange(&mut neighbours) {
                     exhausted.insert(number);
                 }
+                self.end_loans();
                 if !is_alone {
                     self.log_shared_writes();
                     if self.core_mut(number).publish_early() {
@@ -304,6 +314,7 @@ impl ThreadCores {
         if self.node.logs_changes && mem::take(&mut self.has_shared_writes) {
             let mut cores = self.running.clone().peekable();
             let mut opened = 1;
+            self.borrower.log(&mut opened);
             while let Some(number) = cores.next() {
                 opened -= i32::from(cores.peek().is_none());
                 let core = self.core_mut(number);

@@ -23,6 +23,7 @@ use crate::pubsub::{Publications, record_interests, release_publishers};
 use crate::sending::Sending;
 use crate::tracking::redirects::take_redirected;
 use crate::tracking::{KeyChanges, notify_flush, track_other_nodes};
+use lending::Lendable;
 use ringlane_cluster_types::mode::Mode;
 use ringlane_config::Config;
 use ringlane_engine::Engine;
@@ -35,6 +36,7 @@ use ringlane_types::time::Instant;
 mod events;
 mod heartbeat;
 mod journaling;
+pub(crate) mod lending;
 mod moving;
 mod replicating;
 
@@ -49,7 +51,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long the cores of a stopping node wait for clients and transactions.
 pub const DRAIN_MAX: Duration = Duration::from_secs(4);
 /// Maximum items expired, moved or reclaimed per turn.
-const MAINTENANCE_PER_TURN: u32 = 64;
+pub(crate) const MAINTENANCE_PER_TURN: u32 = 64;
 /// The same limit while the memory limit is being lowered, plus one per event of the turn. Lowering
 /// takes seconds, and with full slices, clients that wait for each reply would get fewer turns than
 /// they have requests.
@@ -63,7 +65,7 @@ const MESSAGES_TIME: Duration = Duration::from_micros(500);
 /// One core of a node. A [`ThreadCores`](crate::ThreadCores) runs it.
 pub struct Core {
     core: CoreState,
-    mesh: Mesh,
+    mesh: Lendable<Mesh>,
     /// The core's links, on a cluster node.
     cluster: Option<Box<CoreCluster>>,
     /// The core's parts of the replicated log, which replace `journal`, and with a leader `cluster`.
@@ -125,7 +127,7 @@ impl Core {
         }
         Self {
             core: CoreState::new(engine, node, listening),
-            mesh,
+            mesh: Lendable::new(mesh),
             cluster,
             replicating,
             journal,
@@ -374,7 +376,7 @@ impl Core {
 
     /// Makes the next turn send the replies that wait for the rest of their batch.
     pub(crate) fn end_deferrals(&mut self) {
-        self.sending.end_deferrals(self.core.context().clients);
+        self.sending.end_deferrals(self.core.clients_mut());
     }
 
     /// Closes connections if the node is stopping. Call it after the end of a turn.
@@ -406,7 +408,7 @@ impl Core {
 
     /// Executes the requests of the mesh, and takes its responses. False if there were none.
     #[inline]
-    fn serve_cores(&mut self) -> bool {
+    pub(crate) fn serve_cores(&mut self) -> bool {
         let scheduler = self.core.scheduler();
         let must_wait =
             scheduler.is_held_back() || self.is_log_overrun() && scheduler.is_paused(self.now());

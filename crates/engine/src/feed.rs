@@ -154,7 +154,10 @@ impl Engine {
                         outbox,
                     );
                 }
-                Some(Step::Transaction { consumed, command, reply_context }) => {
+                Some(ref step @ Step::Transaction { consumed, command, reply_context }) => {
+                    if self.awaits_cores(session, step, context, outbox) {
+                        return session.stop_before(at, Stop::QuantumUsed);
+                    }
                     if let TransactionCommand::MultiKey(command, arguments, count) = command
                         && self.splits(
                             session,
@@ -167,9 +170,6 @@ impl Engine {
                     }
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
-                    }
-                    if self.holds_script_back(session, command, context.now, outbox) {
-                        return session.stop_before(at, Stop::QuantumUsed);
                     }
                     self.storage.hooks.monitor_step(
                         &session.decoder,
@@ -186,6 +186,9 @@ impl Engine {
                 Some(ref step @ Step::Admin { consumed, command, reply_context }) => {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
+                    }
+                    if self.awaits_cores(session, step, context, outbox) {
+                        return session.stop_before(at, Stop::QuantumUsed);
                     }
                     if matches!(command, AdminCommand::BeginTracking) {
                         // The client has sent no such command, so it is not counted.
@@ -403,8 +406,13 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> u32 {
-        if !IS_CLUSTERED && batch.len() > 1 && self.router.config().core_count > 1 {
-            self.prefetch_neighbours(batch, outbox);
+        if !IS_CLUSTERED && self.router.config().core_count > 1 {
+            if outbox.has_other_threads() && pipeline.is_empty() {
+                self.borrow_idle(batch.iter().map(|asked| asked.owner), outbox);
+            }
+            if batch.len() > 1 {
+                self.prefetch_neighbours(batch, outbox);
+            }
         }
         let mut neighbour_work = 0;
         let points = if IS_CLUSTERED { self.points_of(batch) } else { ArrayVec::new() };

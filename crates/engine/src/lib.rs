@@ -92,8 +92,8 @@ pub use serve::{CoreRequest, Served};
 pub use storage::Outcome;
 use storage::Storage;
 use streaming::StreamingBody;
-pub use transaction::execution::{Convoy, NodeFacts, ScriptHost};
-use transaction::execution::{Execution, QueueBuffers};
+use transaction::execution::{Execution, Patience, QueueBuffers, Wait};
+pub use transaction::execution::{Loan, NodeFacts, ScriptHost};
 pub use transaction::{
     EventLists, PartialReply, SaveStart, Subscriptions, Transaction, WaitAttempt,
 };
@@ -131,10 +131,27 @@ pub trait Outbox: PeerOutbox {
         None
     }
 
-    /// The recent scripts of all cores of this thread.
+    /// Whether other threads run cores, which may have to be borrowed.
     #[inline]
-    fn convoy(&mut self) -> Option<&mut Convoy> {
-        None
+    fn has_other_threads(&self) -> bool {
+        false
+    }
+
+    /// Makes `core` a neighbour until the connection has been fed, if its thread can spare it. Unless
+    /// the request `is_urgent`, that thread has to be idle.
+    fn borrow(&mut self, _core: u32, _is_urgent: bool) -> Loan {
+        Loan::Refused
+    }
+
+    /// Whether the neighbour `core` belongs to another thread.
+    #[inline]
+    fn is_borrowed(&self, _core: u32) -> bool {
+        false
+    }
+
+    /// Asks for a later turn in which `core` is a neighbour. False if connections cannot wait.
+    fn await_core(&mut self, _core: u32) -> bool {
+        false
     }
 
     /// Identifies the client of the request with `sequence`, for responses from other nodes.
@@ -225,6 +242,8 @@ pub struct Session {
     /// The oldest request is in flight as a transaction. The caller clears this on its return.
     pub is_continuation_away: bool,
     tunnel: TunnelUse,
+    /// What the next command has waited for, in order to run inline.
+    wait: Wait,
     /// Requests that the connection may still issue before others get their turn. The caller resets
     /// it for each turn.
     pub quantum: Budget,
@@ -303,6 +322,7 @@ impl Default for Session {
             is_per_node: false,
             is_continuation_away: false,
             tunnel: TunnelUse::None,
+            wait: Wait::NONE,
             quantum: Budget::UNLIMITED,
         }
     }
@@ -324,6 +344,7 @@ pub struct Engine {
     /// The executor of programs that run without a transaction, kept for its buffers.
     inline_executor: Executor,
     queue_buffers: Option<Box<QueueBuffers>>,
+    patience: Patience,
     /// The source of the replies to TIME, which the cores of a node share.
     pub micro_clock: Arc<MicroClock>,
     pubsub: PubSub,
@@ -351,6 +372,7 @@ impl Engine {
             scripts: None,
             inline_executor: Executor::default(),
             queue_buffers: None,
+            patience: Patience::default(),
             micro_clock: Arc::default(),
             pubsub: PubSub::default(),
             tunnels: Default::default(),

@@ -155,7 +155,7 @@ impl Engine {
     }
 
     /// Whether all requests of a command can leave in this turn, and no shard can refuse only some.
-    fn may_send_group(
+    pub(crate) fn may_send_group(
         &self,
         asked: MultiKey<'_>,
         pipeline: &Pipeline,

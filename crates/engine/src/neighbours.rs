@@ -1,5 +1,5 @@
-//! Executes a connection's requests directly on the shard of a *neighbour*, another core of the
-//! same thread, so that a lightly loaded node costs what one core costs.
+//! Executes a connection's requests directly on the shard of a *neighbour*: another core of the
+//! same thread, or one that is borrowed from an idle thread. So a lightly loaded node costs what one core costs.
 //!
 //! This is only a shortcut. A request takes the mesh whenever the neighbour's other state could
 //! matter: locks, earlier tickets, loading, watchers, change notifications, a cluster, or a reply
@@ -11,7 +11,8 @@ use crate::defer::{COPIED_BYTES_MAX, Copied};
 use crate::output::write_reply;
 use crate::storage::STANDALONE;
 use crate::{
-    BATCH, Batch, BoundedOutput, Engine, LoadingState, Outbox, ParsedRequest, WORK_WEIGHT, quantum,
+    BATCH, Batch, BoundedOutput, Engine, LoadingState, Loan, Outbox, ParsedRequest, WORK_WEIGHT,
+    quantum,
 };
 use ringlane_protocol::pipeline::{Claim, Pipeline};
 use ringlane_protocol::{ReplyContext, encode};
@@ -24,12 +25,19 @@ const COPIED_LONG_BYTES_MAX: u32 = 1 << 20;
 impl Engine {
     /// Whether this core may take the shortcut, as a client's core or as a neighbour.
     #[inline]
-    pub(crate) fn allows_shortcut(&self) -> bool {
+    pub fn allows_shortcut(&self) -> bool {
         self.storage.cluster.is_none()
             && self.storage.hooks.is_idle()
             && self.admission.loading() == LoadingState::Full
             && !self.storage.shard.is_followed()
             && self.pubsub.trackers() == 0
+    }
+
+    /// Borrows these cores, up to the first whose thread is not idle.
+    #[inline(never)]
+    pub(crate) fn borrow_idle(&self, cores: impl Iterator<Item = u32>, outbox: &mut impl Outbox) {
+        let mut others = cores.filter(|core| *core != self.router.core());
+        _ = self.allows_shortcut() && others.all(|core| outbox.borrow(core, false) == Loan::AtHand);
     }
 
     /// Prefetches the buckets, and then the items, of the keys in `batch` that neighbours own.

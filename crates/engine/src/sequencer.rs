@@ -73,6 +73,15 @@ impl Sequencer {
             take(core, ticket);
         }
     }
+
+    /// Gives a batch on these engines one place in the order, after the tickets so far. The later ones do not
+    /// exist for the engines until [`Engine::end_batch`]. The batch's requests must have arrived before this call.
+    pub fn begin_batch<'e>(&self, engines: impl Iterator<Item = &'e mut Engine>) {
+        let _issuing = self.issuing.lock().expect("issuing does not panic");
+        for tickets in engines.map(|engine| &mut engine.transactions.tickets) {
+            tickets.horizon = self.issued[tickets.core].count.load(SeqCst);
+        }
+    }
 }
 
 /// How far a shard has come with its tickets.
@@ -84,11 +93,13 @@ pub(crate) struct Tickets {
     served: u64,
     /// Whether some requests of the next ticket have been served.
     is_amid: bool,
+    /// The number of tickets that precede the running batch; the maximum without one.
+    horizon: u64,
 }
 
 impl Tickets {
     pub(crate) fn new(core: u32) -> Self {
-        Self { sequencer: None, core: core as usize, served: 0, is_amid: false }
+        Self { sequencer: None, core: core as usize, served: 0, is_amid: false, horizon: u64::MAX }
     }
 
     /// Whether the shard follows the order of its node.
@@ -100,7 +111,8 @@ impl Tickets {
     /// The number of tickets that the shard has issued.
     #[inline]
     pub(crate) fn issued(&self) -> u64 {
-        self.sequencer.as_ref().map_or(0, |it| it.issued[self.core].count.load(SeqCst))
+        let issued = self.sequencer.as_ref().map(|it| it.issued[self.core].count.load(SeqCst));
+        issued.unwrap_or(0).min(self.horizon)
     }
 
     /// Whether the shard has served its first `count` tickets.
@@ -119,7 +131,7 @@ impl Tickets {
     #[inline]
     pub(crate) fn are_ordered_pending(&self) -> bool {
         let ordered = self.sequencer.as_ref().map(|it| it.issued[self.core].ordered.load(SeqCst));
-        !self.has_served(ordered.unwrap_or(0))
+        !self.has_served(ordered.unwrap_or(0).min(self.horizon))
     }
 
     /// Whether the shard may be between two requests of a command on several keys.
@@ -147,6 +159,17 @@ impl Engine {
     pub fn record_served_tickets(&mut self, count: u64, is_amid: bool) {
         let tickets = &mut self.transactions.tickets;
         (tickets.served, tickets.is_amid) = (count, is_amid);
+    }
+
+    /// Whether the next ticket has to wait for the end of a [batch](Sequencer::begin_batch).
+    #[inline]
+    pub fn is_due_for_batch(&self) -> bool {
+        self.transactions.tickets.has_served(self.transactions.tickets.horizon)
+    }
+
+    /// Lets the shard go on with the tickets that follow a batch.
+    pub fn end_batch(&mut self) {
+        self.transactions.tickets.horizon = u64::MAX;
     }
 
     /// Whether a request may have to wait for a lock, or for requests that have a ticket.

@@ -436,6 +436,7 @@ impl Engine {
         let must_queue = arrived.order.is_serial() || self.transactions.tickets.is_amid_group();
         if owner != self.router.core() || must_queue && matches!(value, Body::Bytes(_)) {
             self.traffic.forwarded += u64::from(owner != self.router.core());
+            self.borrow_idle([owner].into_iter(), outbox);
             let pipeline = &mut session.pipeline;
             if pipeline.replied() == sequence
                 && !self.is_backed(&request)

@@ -17,6 +17,7 @@ mod placement;
 mod platform;
 mod request;
 mod send_buffer;
+mod shelf;
 
 /// The primitives that the model check replaces.
 mod sync {
@@ -30,3 +31,4 @@ pub use placement::{Inboxes, Placement, SleepFlag};
 pub use platform::{HangUp, Host, Moved, Platform};
 pub use request::{IoQueue, IoRequest, SEND_BYTES_MAX, SLOTS_MAX, Token};
 pub use send_buffer::{Pinned, PinnedValues, SendBuffer};
+pub use shelf::{Offer, Shelf};

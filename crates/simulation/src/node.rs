@@ -11,7 +11,7 @@ use ringlane_config::{ListenerKind, ListenerReach};
 use ringlane_core::core_message::{CoreCommand, CoreEvent, CoreMessage};
 use ringlane_core::mesh::{self, MessageLane};
 use ringlane_core::{Core, IdlePlan, NodeParts, SharedNode, ThreadCores, setup};
-use ringlane_io::{Inboxes, IoEvent, Token};
+use ringlane_io::{CoreSet, Inboxes, IoEvent, Token};
 use ringlane_metrics::stats::health::{self, NodeStatus};
 use ringlane_replication::shared::LogStatus;
 use ringlane_scripts::{ScriptSettings, Scripts};
@@ -232,8 +232,22 @@ impl SimNode {
         Some(at.max(thread.stalled_until).max(self.paused_until))
     }
 
-    /// Runs a turn of a thread. Returns the number of cores that have left it.
-    pub(crate) fn turn(&mut self, number: usize, now: Duration) -> usize {
+    /// Runs a turn of a thread, which can borrow the cores of the `lenders`. Returns the number of cores that
+    /// have left it.
+    pub(crate) fn turn(&mut self, number: usize, lenders: &[usize], now: Duration) -> usize {
+        for &lender in lenders {
+            let is_idle = self.turn_at(lender).is_none_or(|at| at > now);
+            self.threads[lender].thread_cores.lend(is_idle, &CoreSet::default());
+        }
+        let leaving = self.run_turn(number, now);
+        lenders.iter().for_each(|lender| self.threads[*lender].thread_cores.reclaim());
+        let count = leaving.len();
+        leaving.into_iter().for_each(|(core, to)| self.send(core, to));
+        count
+    }
+
+    /// Returns the cores that leave the thread, each with its destination.
+    fn run_turn(&mut self, number: usize, now: Duration) -> Vec<(Box<Core>, usize)> {
         self.woken.fetch_and(!(1 << number), Relaxed);
         let SimThread { thread_cores, back_end, due, is_deferring, .. } = &mut self.threads[number];
         let completions = back_end.reap(|token: Token, at, bytes: &[u8]| {
@@ -263,9 +277,7 @@ impl SimNode {
         let uptime = thread_cores.begin_wait();
         let deadline = thread_cores.next_deadline().map(|at| at.saturating_sub(uptime));
         *due = pause.into_iter().chain(deadline).min().map(|time| now + time);
-        let count = leaving.len();
-        leaving.into_iter().for_each(|(core, to)| self.send(core, to));
-        count
+        leaving
     }
 
     /// Moves a core to a thread at once, so that checks always find it. The thread may be stalled.
@@ -285,6 +297,7 @@ fn run_cores(
     accepted: &mut [Vec<OwnedFd>],
     completions: Vec<Completion>,
 ) {
+    thread_cores.gather(Duration::ZERO);
     thread_cores.begin_turn();
     for core in thread_cores.cores() {
         for socket in accepted[core].drain(..) {

@@ -285,7 +285,14 @@ impl Simulation {
                 && self.random.random_bool(self.shape.turn_chance)
             {
                 self.turns += 1;
-                self.core_moves += node.turn(thread, now) as u64;
+                // The other threads stand for those that are amid a turn.
+                let lends = |other: &usize| {
+                    *other != thread
+                        && !self.shape.is_cluster()
+                        && self.random.random_bool(self.shape.lending_chance)
+                };
+                let lenders = Vec::from_iter((0..threads).filter(lends));
+                self.core_moves += node.turn(thread, &lenders, now) as u64;
                 if let Some(wait_max) = overload {
                     node.stall(thread, now + wait_max.mul_f64(self.random.random()));
                 }

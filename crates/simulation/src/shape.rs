@@ -28,6 +28,8 @@ pub struct Shape {
     pub moves_cores: bool,
     /// The chance that a thread with work runs in a given tick. A low one reorders more.
     pub turn_chance: f64,
+    /// The chance that a thread's cores can be borrowed during another thread's turn.
+    pub lending_chance: f64,
     /// The limits of the replicated log, if the cluster runs that.
     pub replicated_log: Option<LogLimits>,
     /// Whether that log has a group for each part of the ring, instead of one leader.
@@ -59,6 +61,7 @@ impl Shape {
             buffer_bytes: 16 << 10,
             moves_cores: false,
             turn_chance: 0.9,
+            lending_chance: 0.7,
             replicated_log: None,
             has_groups: false,
             config,

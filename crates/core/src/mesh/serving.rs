@@ -132,7 +132,8 @@ impl Mesh {
         links: &mut impl PeerOutbox,
         served: &mut usize,
     ) -> bool {
-        let Some(&Some(Due { sender, bytes })) = self.due.tickets.front() else { return false };
+        let due = self.due.tickets.front().filter(|_| !engine.is_due_for_batch());
+        let Some(&Some(Due { sender, bytes })) = due else { return false };
         let Peer { requests_in, replies_out, .. } =
             self.peers[sender].as_mut().expect("all cores are connected");
         if replies_out.staged_bytes() > self.staged_bytes_max || !requests_in.messages.take() {

@@ -64,6 +64,15 @@ impl NodeView {
         self.now
     }
 
+    pub(crate) fn settings_news(&self) -> u64 {
+        self.settings_news
+    }
+
+    /// Records that the shard has been used at `now`, between two turns.
+    pub(crate) fn advance_time(&mut self, now: Instant) {
+        self.now = self.now.max(now);
+    }
+
     /// Sets the time of a new turn. Returns the step if a standalone node's clock was set back.
     #[inline]
     pub(crate) fn set_time(&mut self, now: Instant, engine: &mut Engine) -> Option<Duration> {

@@ -1,8 +1,9 @@
-//! Lends the engines of a thread's other cores to the core that is running.
+//! Lends the engines of a thread's other cores, its own and borrowed ones, to the core that is running.
 
+use super::borrowing::Borrower;
 use super::member::Member;
 use crate::outbound::Neighbours;
-use ringlane_engine::{Convoy, Engine};
+use ringlane_engine::{Engine, Loan};
 use ringlane_io::CoreSet;
 use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
@@ -12,7 +13,6 @@ use ringlane_types::time::Instant;
 const _: () = {
     const fn assert_send<T: Send>() {}
     assert_send::<Engine>();
-    assert_send::<Convoy>();
 };
 
 /// The members of a thread, apart from one.
@@ -24,7 +24,7 @@ pub(super) struct OtherMembers<'g> {
     pub(super) running: &'g mut CoreSet,
     /// Set when an engine is lent for a write.
     pub(super) has_shared_writes: &'g mut bool,
-    pub(super) convoy: &'g mut Convoy,
+    pub(super) borrower: &'g mut Borrower,
     pub(super) now: Instant,
     pub(super) micros: u32,
 }
@@ -35,7 +35,10 @@ impl Neighbours for OtherMembers<'_> {
             Some(place) => &self.above[place],
             None => self.below.get(core as usize)?,
         };
-        Some(member.as_ref()?.core.engine().shard())
+        match member {
+            Some(member) => Some(member.core.engine().shard()),
+            None => self.borrower.shard(core as usize),
+        }
     }
 
     fn engine(&mut self, core: u32, writes: bool) -> Option<&mut Engine> {
@@ -43,7 +46,11 @@ impl Neighbours for OtherMembers<'_> {
             Some(place) => &mut self.above[place],
             None => self.below.get_mut(core as usize)?,
         };
-        let neighbour = &mut member.as_mut()?.core;
+        let Some(Member { core: neighbour, .. }) = member else {
+            let engine = self.borrower.engine(core as usize, writes)?;
+            *self.has_shared_writes |= writes;
+            return Some(engine);
+        };
         *self.has_shared_writes |= writes;
         // A read needs no turn of its core, unless the clock was set back since the last one.
         if (writes || self.now < neighbour.now()) && self.running.insert(core as usize) {
@@ -52,7 +59,18 @@ impl Neighbours for OtherMembers<'_> {
         Some(neighbour.engine_mut())
     }
 
-    fn convoy(&mut self) -> &mut Convoy {
-        self.convoy
+    fn borrow(&mut self, core: u32, is_urgent: bool) -> Loan {
+        match self.shard(core) {
+            Some(_) => Loan::AtHand,
+            None => self.borrower.try_borrow(core as usize, is_urgent, self.now),
+        }
+    }
+
+    fn is_borrowed(&self, core: u32) -> bool {
+        self.borrower.shard(core as usize).is_some()
+    }
+
+    fn await_core(&mut self, core: u32) {
+        self.borrower.want(core as usize);
     }
 }

@@ -18,6 +18,8 @@ use ringlane_testing::power_cuts::FaultyDisk;
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::{Databases, Key};
 
+mod borrowing;
+
 /// Advances with each reading, so that a long script pauses.
 fn ticking_clock() -> Duration {
     thread_local!(static READINGS: Cell<u64> = const { Cell::new(0) });
@@ -101,6 +103,7 @@ impl MemoryNode {
             shard.staged_mut(at..at + bytes.len()).copy_from_slice(bytes);
         };
         let completions = back_end.reap(fill);
+        thread_cores.gather(Duration::ZERO);
         thread_cores.begin_turn();
         for completion in completions {
             completion.deliver(|event| assert!(thread_cores.handle(event)));
@@ -227,6 +230,15 @@ fn the_log_is_never_whole_between_the_shards_of_one_thread() {
     let mut node = MemoryNode::start_with(2, Some(JournalConfig::new("log".into())));
     node.set_threads(1);
     let ([one, other], client) = (node.keys(), node.connect(0));
+    check_log_of_pipelines(&mut node, [&one, &other], |node, request| node.talk(&client, request));
+}
+
+/// Checks that commands on two shards reach the log as one transaction.
+fn check_log_of_pipelines(
+    node: &mut MemoryNode,
+    [one, other]: [&str; 2],
+    mut talk: impl FnMut(&mut MemoryNode, &str) -> String,
+) {
     let shared = node.node.journal.clone().expect("it has a log");
     let mut intake = shared.intake.lock().unwrap().take().expect("nobody writes the log");
     let disk = FaultyDisk::default();
@@ -239,7 +251,7 @@ fn the_log_is_never_whole_between_the_shards_of_one_thread() {
         (format!("MSET {one} 2 {other} 2"), "+OK"),
         (format!("RENAME {one} {other}"), "+OK"),
     ] {
-        assert_eq!(node.talk(&client, &format!("{commands}\r\n")).trim_end(), replies);
+        assert_eq!(talk(node, &format!("{commands}\r\n")).trim_end(), replies);
         let mut are_whole = Vec::new();
         while intake.has_next() {
             let next_turn = intake.position() + 1;

@@ -232,7 +232,7 @@ impl Core {
         else {
             return false;
         };
-        let cores = &mut Cores { shared, mesh: &mut self.mesh };
+        let cores = &mut Cores { shared, mesh: &mut *self.mesh };
         if let Some(replicator) = replicator {
             let view = self.core.view();
             replicator.advance(view.node(), view.settings(), view.now(), cores);
@@ -279,7 +279,7 @@ impl Core {
         else {
             return false;
         };
-        let cores = &mut Cores { shared, mesh: &mut self.mesh };
+        let cores = &mut Cores { shared, mesh: &mut *self.mesh };
         let links = links_in(tunnels, &mut self.cluster);
         let mut more = log.end_turn(&mut self.core.context(), &mut self.sending, links, cores);
         if let Some(TunnelLinks { driver, links, .. }) = tunnels {

@@ -6,8 +6,8 @@
 
 use std::mem;
 
-mod convoy;
 mod dependent;
+mod gathering;
 mod inline;
 mod inline_move;
 mod inline_queue;
@@ -20,7 +20,8 @@ mod scripts;
 mod split_read;
 mod tour;
 
-pub use convoy::Convoy;
+pub use gathering::Loan;
+pub(crate) use gathering::{Patience, Wait};
 pub(crate) use inline_queue::QueueBuffers;
 use scripting::ScriptCall;
 pub use scripting::{NodeFacts, ScriptHost};
@@ -451,9 +452,6 @@ impl Engine {
                     };
                     if let Some(stop) = stop {
                         break stop;
-                    }
-                    if execution.form.command.runs_script() {
-                        outbox.convoy().into_iter().for_each(Convoy::record_finished);
                     }
                     session.upcoming = InputState::Request;
                     resp(&mut session.decoder).record_replied(execution.form.command);

@@ -1,8 +1,8 @@
 //! Runs a transaction, a script or a command such as LMOVE *inline*: in its connection's turn, without a
 //! lock or a message.
 //!
-//! Most of them finish within microseconds. One starts at once if this thread runs all cores of its keys
-//! and none of them has a transaction. Only a program that turns out to be long becomes a transaction
+//! Most of them finish within microseconds. One starts at once if this thread runs or has
+//! [borrowed](super::gathering) all cores of its keys, and none of them has a transaction. Only a program that turns out to be long becomes a transaction
 //! and takes the locks, which no other transaction can have taken in the meantime.
 
 use arrayvec::ArrayVec;
@@ -39,11 +39,11 @@ use ringlane_types::transaction::WatchedState;
 use ringlane_types::{Budget, DatabaseMap, codec};
 
 /// Maximum cores of a program that starts inline.
-const CORES_MAX: usize = 8;
+pub(super) const CORES_MAX: usize = 8;
 /// Maximum keys and bytes of a command that starts inline, and its budget in requests.
 pub(super) const COMMAND_KEYS_MAX: usize = 16;
 pub(super) const COMMAND_BYTES_MAX: usize = 4 << 10;
-const COMMAND_REQUESTS: u32 = 128;
+pub(super) const COMMAND_REQUESTS: u32 = 128;
 
 /// The cores that an inline program may use, in ascending order, each with what it has changed.
 pub(super) type InlineCores = ArrayVec<(u32, UndoLog), CORES_MAX>;
@@ -78,6 +78,8 @@ pub(super) struct InlineKeys<'k, O> {
     pub(super) client: ClientRef,
     pub(super) context: ProgramContext,
     pub(super) budget: Budget,
+    /// The declared keys of a script, as long as it uses no others and could go on with just their locks.
+    pub(super) declared: Option<&'k [KeyHash]>,
 }
 
 impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
@@ -107,6 +109,7 @@ impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
             return Ok(());
         };
         self.admit_step(None)?;
+        self.declared.take_if(|declared| !declared.contains(&asked.request.hash));
         let asked =
             &ProgramRequest { request: self.engine.router.mapped(&asked.request), ..*asked };
         let overdraft = self.cores.iter().find_map(|(_, undo)| undo.overdraft);
@@ -203,6 +206,7 @@ impl Engine {
             };
             is_free &= engine.is_free_for_transaction() && engine.transactions.journal_admits();
         }
+        self.patience.has_met_transaction = !is_free;
         if is_free { Ok(()) } else { Err(Obstacle::Busy) }
     }
 
@@ -289,7 +293,7 @@ impl Engine {
     pub(super) fn take_over(
         &mut self,
         mut transaction: Box<Transaction>,
-        Started { executor, cores, capacity, now, has_logged }: Started,
+        Started { executor, cores, home, capacity, now, has_logged }: Started,
         outbox: &mut impl Outbox,
     ) {
         transaction.leave_program_alone();
@@ -297,9 +301,8 @@ impl Engine {
         transaction.enter(Phase::Following);
         transaction.times.record_locking(now);
         *transaction.programs().running(0).1 = executor;
+        transaction.part(home);
         assert_eq!(transaction.parts.len(), cores.len(), "the program has the cores that it locks");
-        // The interpreter of a script belongs to the last core.
-        let (home, _) = *cores.last().expect("a program has a core");
         for (core, undo) in cores {
             let place = place_of(&transaction.parts, core);
             transaction.due = place;
@@ -312,6 +315,7 @@ impl Engine {
                 it.hold_expiry(&mut transaction.parts[place].locked_at, now);
             });
         }
+        transaction.due = place_of(&transaction.parts, home);
         if has_logged {
             self.or_neighbour(home, outbox).participate(|it| it.mark_open(&mut transaction));
         }
@@ -372,6 +376,7 @@ impl Engine {
             context: self.router.program_context(now, CAPACITY_BYTES, reply_bytes_max(context)),
             client: outbox.requester(0),
             budget: Budget::new(COMMAND_REQUESTS),
+            declared: None,
             engine: self,
             outbox,
             cores: &mut cores,
@@ -396,8 +401,9 @@ impl Engine {
                 let planned = (program, ringlane_programs::needs(call));
                 self.planner().plan_program(&mut transaction, planned, keys(), database);
                 let has_logged = self.logged_by(&cores, outbox) > logged;
+                let (home, _) = *cores.last().expect("a program has a core");
                 let started =
-                    Started { executor, cores, capacity: CAPACITY_BYTES, now, has_logged };
+                    Started { executor, cores, home, capacity: CAPACITY_BYTES, now, has_logged };
                 self.take_over(transaction, started, outbox);
                 let commands = call.arguments.0.to_vec();
                 Execution::begin(session, Purpose::Program, form, commands, now, ExecStage::Away);
@@ -470,7 +476,7 @@ impl Engine {
         false
     }
 
-    /// The engine of `core`, if it is on this thread and a read could execute there now.
+    /// The engine of `core`, if this thread has it and a read could execute there now.
     #[inline]
     pub(super) fn at_hand<'e>(
         &'e mut self,
@@ -510,6 +516,7 @@ impl Engine {
             context: self.router.program_context(context.now, CAPACITY_BYTES, usize::MAX),
             client: outbox.requester(0),
             budget: Budget::new(COMMAND_REQUESTS),
+            declared: None,
             cores: &mut InlineCores::new(),
             engine: self,
             outbox,
@@ -529,6 +536,8 @@ impl Engine {
 pub(super) struct Started {
     pub(super) executor: Executor,
     pub(super) cores: InlineCores,
+    /// The core on which it goes on, and to which the interpreter of a script belongs.
+    pub(super) home: u32,
     /// The bytes that its reply and working data may have.
     pub(super) capacity: usize,
     pub(super) now: Instant,

@@ -95,6 +95,11 @@ struct Message<'b> {
     position: usize,
 }
 
+fn is_short(collected: &Collected) -> bool {
+    collected.count as usize + collected.watched.len() <= REQUESTS_MAX
+        && collected.commands.len() <= QUEUE_BYTES_MAX
+}
+
 fn request_of(watched: &Watched) -> Request<'_> {
     Request { key: &watched.key, hash: watched.hash, operation: Operation::Get(Get::INSPECT) }
 }
@@ -158,9 +163,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> bool {
-        let is_short = collected.count as usize + collected.watched.len() <= REQUESTS_MAX
-            && collected.commands.len() <= QUEUE_BYTES_MAX;
-        if !is_short || !self.may_run_inline(form, outbox) {
+        if !is_short(collected) || !self.may_run_inline(form, outbox) {
             return false;
         }
         let decoder = resp(&mut session.decoder);
@@ -198,6 +201,27 @@ impl Engine {
         buffers.clear();
         self.queue_buffers = Some(buffers);
         is_bounded
+    }
+
+    /// Lists the cores that the commands of EXEC need in order to run inline. `None` if they never could.
+    pub(super) fn cores_of_queue(
+        &self,
+        client: &RespDecoder,
+        context: &Context<'_>,
+        outbox: &impl Outbox,
+    ) -> Option<InlineCores> {
+        let collected = client.collected().filter(|it| is_short(it))?;
+        let queue = &mut Queue::default();
+        let mut decoder = RespDecoder::default();
+        decoder.select(client.database());
+        self.decode_queue(&mut decoder, &collected.commands, context, queue)?;
+        self.add_other_cores(queue, &collected.watched)?;
+        for core in 0..self.router.config().core_count {
+            if self.may_hear(core, &queue.messages, outbox) {
+                add_core(&mut queue.cores, core)?;
+            }
+        }
+        Some(queue.cores.take())
     }
 
     /// Decodes `commands` into `queue`. `None` if they are too many, or one is neither a request nor a message.
@@ -238,34 +262,48 @@ impl Engine {
         Some(())
     }
 
-    /// Adds the cores of the `watched` keys and of the subscribers. `None` unless all cores are free.
-    fn admit_queue(
-        &mut self,
-        Queue { requests, messages, cores }: &mut Queue<'_>,
-        watched: &[Watched],
-        outbox: &mut impl Outbox,
-    ) -> Option<()> {
-        if self.storage.shard.has_journal() && requests.len() > BATCH {
+    /// Adds the cores of the `watched` keys and of the messages' lock. `None` if the queue cannot run inline.
+    #[inline]
+    fn add_other_cores(&self, queue: &mut Queue<'_>, watched: &[Watched]) -> Option<()> {
+        if self.storage.shard.has_journal() && queue.requests.len() > BATCH {
             return None;
         }
         for watched in watched {
-            add_core(cores, self.router.owner(&request_of(watched)))?;
+            add_core(&mut queue.cores, self.router.owner(&request_of(watched)))?;
         }
-        if messages.is_empty() {
-            return self.admit_inline(cores, outbox).ok();
+        if !queue.messages.is_empty() {
+            // Only a transaction can wait for the notifications that precede its messages.
+            (!self.router.orders_events).then_some(())?;
+            add_core(&mut queue.cores, self.router.core_of(MESSAGES_KEY))?;
         }
-        // Only a transaction can wait for the notifications and messages that precede its own.
-        if self.router.orders_events || self.router.message_order.has_pending() {
-            return None;
-        }
-        add_core(cores, self.router.core_of(MESSAGES_KEY))?;
-        for core in (0..self.router.config().core_count).filter(|core| *core != self.router.core())
-        {
-            if messages.iter().any(|message| outbox.may_subscribe(core, slot_of(message.channel))) {
-                outbox.neighbour(core, true).filter(|it| !it.router.message_order.has_pending())?;
+        Some(())
+    }
+
+    /// Whether `core` is another one that may have subscribers for `messages`.
+    fn may_hear(&self, core: u32, messages: &[Message<'_>], outbox: &impl Outbox) -> bool {
+        core != self.router.core()
+            && messages.iter().any(|message| outbox.may_subscribe(core, slot_of(message.channel)))
+    }
+
+    /// Completes the cores of a queue. `None` unless they are free, and no earlier message is on its way.
+    fn admit_queue(
+        &mut self,
+        queue: &mut Queue<'_>,
+        watched: &[Watched],
+        outbox: &mut impl Outbox,
+    ) -> Option<()> {
+        self.add_other_cores(queue, watched)?;
+        if !queue.messages.is_empty() {
+            (!self.router.message_order.has_pending()).then_some(())?;
+            for core in 0..self.router.config().core_count {
+                if self.may_hear(core, &queue.messages, outbox) {
+                    outbox
+                        .neighbour(core, true)
+                        .filter(|it| !it.router.message_order.has_pending())?;
+                }
             }
         }
-        self.admit_inline(cores, outbox).ok()
+        self.admit_inline(&queue.cores, outbox).ok()
     }
 
     fn are_unchanged(

@@ -2,22 +2,27 @@
 
 use std::sync::Arc;
 
+use arrayvec::ArrayVec;
+
 use super::ScriptReply;
-use super::inline::{InlineCores, InlineKeys, Obstacle, Started, add_core};
+use super::inline::{
+    COMMAND_KEYS_MAX, CORES_MAX, InlineCores, InlineKeys, Obstacle, Started, add_core,
+};
 use super::scripting::{
     InlineScript, Need, Runner, ScriptCall, ScriptHost, ScriptLocks, ScriptProgram, further_need,
 };
 use super::{CAPACITY_BYTES_MIN, ExecStage, await_script, needs_of, program_transaction};
+use crate::transaction::Transaction;
 use crate::transaction::program::CLAIMS_AT_ONCE;
 use crate::{BoundedOutput, Engine, Outbox, Session};
 use ringlane_programs::Executor;
 use ringlane_protocol::Context;
-use ringlane_protocol::resp::{RespCommand, RespForm, TransactionCommand};
+use ringlane_protocol::resp::{RespCommand, RespForm};
 use ringlane_shard::UndoLog;
 use ringlane_types::Budget;
 use ringlane_types::call::Arguments;
-use ringlane_types::key::Key;
-use ringlane_types::time::Instant;
+use ringlane_types::key::{Database, Key};
+use ringlane_types::program::{LockScope, ProgramNeeds};
 
 /// Budget, in requests, of a script that starts inline. The rest runs in later turns.
 const INLINE_REQUESTS: u32 = 512;
@@ -28,6 +33,12 @@ pub(super) struct InlineCall<'c> {
     pub(super) form: RespForm,
     pub(super) call: ScriptCall<Arguments<'c>>,
     pub(super) cores: &'c mut InlineCores,
+    /// See [`ScriptLocks::is_on_keys`].
+    pub(super) is_on_keys: bool,
+}
+
+fn has_borrowed(cores: &InlineCores, outbox: &impl Outbox) -> bool {
+    outbox.has_other_threads() && cores.iter().any(|(core, _)| outbox.is_borrowed(*core))
 }
 
 impl<O: Outbox> InlineKeys<'_, O> {
@@ -70,6 +81,10 @@ impl Engine {
             _ if self.router.config().core_count == 1 => cores.push((here, UndoLog::default())),
             _ => self.list_cores(call, cores).ok_or(Obstacle::Other)?,
         }
+        if has_borrowed(cores, outbox) {
+            // An interpreter never leaves its thread.
+            add_core(cores, here).ok_or(Obstacle::Other)?;
+        }
         self.admit_inline(cores, outbox)
     }
 
@@ -91,34 +106,32 @@ impl Engine {
         }
     }
 
-    /// Whether a command is a script that waits for a later turn, so that a convoy ends.
-    #[inline]
-    pub(crate) fn holds_script_back(
+    /// Lists the cores that a script needs in order to run inline. `None` if it never could.
+    pub(super) fn cores_of_script(
         &mut self,
-        session: &mut Session,
-        command: TransactionCommand<'_>,
-        now: Instant,
-        outbox: &mut impl Outbox,
-    ) -> bool {
-        let TransactionCommand::Script(command, arguments) = command else { return false };
-        outbox.convoy().is_some_and(|convoy| convoy.holds_back(now)) && {
-            let database = super::resp(&mut session.decoder).database();
-            let Some(host) = &self.scripts else { return false };
-            let ScriptLocks { scope, may_publish, .. } =
-                self.script_locks(host, (command, arguments), database);
-            let call = ScriptCall {
-                command,
-                arguments,
-                database,
-                version3: false,
-                is_tracked: false,
-                user: None,
-                scope,
-                may_publish,
-                cores: 0,
-            };
-            self.inline_cores(&call, &mut InlineCores::new(), outbox) == Err(Obstacle::Busy)
-        }
+        command: RespCommand,
+        arguments: Arguments<'_>,
+        database: Database,
+    ) -> Option<InlineCores> {
+        let host = self.scripts.as_ref().filter(|_| command.runs_script())?;
+        let ScriptLocks { scope, may_publish, .. } =
+            self.script_locks(host, (command, arguments), database);
+        // The subscribers to its messages may be anywhere.
+        let is_small = self.router.config().core_count as usize <= CORES_MAX;
+        let call = ScriptCall {
+            command,
+            arguments,
+            database,
+            version3: false,
+            is_tracked: false,
+            user: None,
+            scope: if may_publish && is_small { LockScope::Node } else { scope },
+            may_publish,
+            cores: 0,
+        };
+        let mut cores = InlineCores::new();
+        self.list_cores(&call, &mut cores).filter(|()| !self.router.orders_events)?;
+        add_core(&mut cores, self.router.core()).map(|_| cores)
     }
 
     /// Begins a scripting command on its `cores`, and replies if it ends within its budget. An error
@@ -126,19 +139,27 @@ impl Engine {
     pub(super) fn run_inline(
         &mut self,
         session: &mut Session,
-        InlineCall { host, form, call, cores }: InlineCall<'_>,
+        InlineCall { host, form, call, cores, is_on_keys }: InlineCall<'_>,
         context: &Context<'_>,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> Result<(), Need> {
-        // As in a transaction, the interpreter belongs to the last core.
-        let (home, _) = *cores.last().expect("a script has a core");
+        let has_borrowed = has_borrowed(cores, outbox);
+        let (last, _) = *cores.last().expect("a script has a core");
+        // As in a transaction, the interpreter belongs to the last core, unless that may be another thread's.
+        let home = if has_borrowed { self.router.core() } else { last };
         let logged = self.logged_by(cores, outbox);
         let publisher = call.may_publish.then(|| self.router.message_order.add_publisher());
         session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
         let mut runner = host.begin(home, call.clone());
         // A script's only key is in use from its first command on.
         let declared = call.command.script_keys(call.arguments);
+        // If it turns out to be long, it does not keep other threads from their remaining keys.
+        let mut hashes = ArrayVec::<_, COMMAND_KEYS_MAX>::new();
+        let is_on_keys = has_borrowed && is_on_keys && {
+            let hash = |bytes| self.router.hash(Key { database: call.database, bytes });
+            declared.clone().all(|key| hashes.try_push(hash(key)).is_ok())
+        };
         let count = if declared.clone().nth(1).is_some() { CLAIMS_AT_ONCE } else { 0 };
         for bytes in declared.take(count) {
             let key = Key { database: call.database, bytes };
@@ -148,15 +169,18 @@ impl Engine {
         let mut executor = std::mem::take(&mut self.inline_executor);
         executor.reset(call.database);
         let capacity = super::reply_bytes_max(context);
-        let (has_finished, spent) = InlineKeys {
+        let mut keyspace = InlineKeys {
             context: self.router.program_context(context.now, capacity, capacity),
             client: outbox.requester(0),
             budget: Budget::new(INLINE_REQUESTS),
             engine: self,
             outbox,
             cores,
-        }
-        .run(InlineScript { host, runner: &mut runner }, &mut executor);
+            declared: is_on_keys.then_some(&hashes),
+        };
+        let script = InlineScript { host, runner: &mut runner };
+        let (has_finished, spent) = keyspace.run(script, &mut executor);
+        let is_on_keys = keyspace.declared.is_some();
         session.spend(spent);
         if has_finished {
             let result = executor.reply();
@@ -182,20 +206,31 @@ impl Engine {
             self.inline_executor = executor;
             return outcome;
         }
+        let program = ScriptProgram::of(Arc::clone(host), home, runner);
         let mut transaction = program_transaction(context, outbox);
-        assert!(call.command.runs_script(), "only a script releases the locks that it is given");
-        let program = Box::new(ScriptProgram::of(Arc::clone(host), home, runner));
-        let planner = self.planner();
-        let database = call.database;
-        let keys = planner.script_keys(&call);
-        planner.plan_program(&mut transaction, (program, needs_of(&call)), keys, database);
+        transaction.is_script_on_keys = is_on_keys;
+        self.plan_rest(&mut transaction, program, &call);
         transaction.set_publisher(publisher.flatten());
         let has_logged = self.logged_by(cores, outbox) > logged;
-        let cores = cores.take();
         let capacity = CAPACITY_BYTES_MIN;
         let now = context.now;
-        self.take_over(transaction, Started { executor, cores, capacity, now, has_logged }, outbox);
+        let started = Started { executor, cores: cores.take(), home, capacity, now, has_logged };
+        self.take_over(transaction, started, outbox);
         await_script(session, form, call.arguments, context.now, ExecStage::Away);
         Ok(())
+    }
+
+    /// Plans the `transaction` in which a script goes on.
+    fn plan_rest(
+        &mut self,
+        transaction: &mut Transaction,
+        program: ScriptProgram,
+        call: &ScriptCall<Arguments<'_>>,
+    ) {
+        assert!(call.command.runs_script(), "only a script releases the locks that it is given");
+        let reach = if transaction.is_script_on_keys { LockScope::Keys } else { call.scope };
+        let planned = (Box::new(program) as _, ProgramNeeds { reach, ..needs_of(call) });
+        let planner = self.planner();
+        planner.plan_program(transaction, planned, planner.script_keys(call), call.database);
     }
 }

@@ -6,7 +6,7 @@
 //! node. Such a *wide* script is also one that declares no key, one inside MULTI, and every script
 //! while a rollback would send notifications.
 //!
-//! A script whose cores are free and on this thread needs no lock at first: see `inline`.
+//! A script whose cores are free and at hand needs no lock at first: see `inline`.
 //!
 //! In a cluster nothing is locked: a script is a step that the coordinator of its keys runs.
 
@@ -14,7 +14,7 @@ use super::super::program::CLAIMS_AT_ONCE;
 use super::scripting::{calls_and_result, further_need, reads_and_result};
 use std::sync::Arc;
 
-use super::inline::{InlineCores, Obstacle};
+use super::inline::InlineCores;
 use super::inline_script::InlineCall;
 use super::scripting::{
     Need, ScriptCall, ScriptHost, ScriptLocks, ScriptProgram, published_and_reply,
@@ -247,16 +247,8 @@ impl Engine {
         let locks = self.script_locks(&host, (asked.1, asked.2), database);
         let call = self.planner().script_call(session, asked, database, locks);
         let cores = &mut InlineCores::new();
-        let may_begin = self.inline_cores(&call, cores, outbox);
-        if let Some(convoy) = outbox.convoy().filter(|_| call.command.runs_script()) {
-            match may_begin {
-                Ok(()) => convoy.record_inline(),
-                Err(Obstacle::Busy) => convoy.record_queued(context.now),
-                Err(Obstacle::Other) => convoy.record_other(),
-            }
-        }
-        if may_begin.is_ok() {
-            let call = InlineCall { host: &host, form, call, cores };
+        if self.inline_cores(&call, cores, outbox).is_ok() {
+            let call = InlineCall { host: &host, form, call, cores, is_on_keys: locks.is_on_keys };
             if let Err(need) = self.run_inline(session, call, context, out, outbox) {
                 self.scripts = Some(host);
                 return self.restart_script(session, asked, need, context, out, outbox);

@@ -100,6 +100,11 @@ impl RespDecoder {
         self.transaction.as_deref().map_or(0, bytes)
     }
 
+    /// The queued commands and the watched keys.
+    pub fn collected(&self) -> Option<&Collected> {
+        self.transaction.as_deref()
+    }
+
     /// The number of queued commands; `None` outside MULTI.
     pub fn collected_count(&self) -> Option<u32> {
         let is_open = self.mode == Mode::Collecting;

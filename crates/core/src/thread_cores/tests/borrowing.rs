@@ -1,0 +1,150 @@
+//! Tests of threads that borrow each other's cores.
+
+use std::os::fd::OwnedFd;
+
+use super::{MemoryNode, check_log_of_pipelines};
+use ringlane_config::JournalConfig;
+use ringlane_io::CoreSet;
+
+const SCRIPT: &str = r#""return(redis.call('incr',KEYS[1])+redis.call('incr',KEYS[2]))""#;
+
+impl MemoryNode {
+    /// Runs a turn of `thread` while all others sleep.
+    fn borrowing_turn(&mut self, thread: usize) {
+        let others = (0..self.threads.len()).filter(|other| *other != thread);
+        others.clone().for_each(|other| self.threads[other].0.lend(true, &CoreSet::default()));
+        self.turn(thread);
+        others.for_each(|other| self.threads[other].0.reclaim());
+    }
+
+    /// Sends `request`, gives only thread 0 a turn for it, and returns what the client has received.
+    fn talk_alone(&mut self, client: &OwnedFd, request: &str) -> String {
+        self.net.write(client, request.as_bytes());
+        self.borrowing_turn(0);
+        // The back end carries the send out at the start of the next turn.
+        self.borrowing_turn(0);
+        self.read(client)
+    }
+
+    fn has_notified(&self, thread: usize) -> bool {
+        self.node.host.placement().has_notified(thread)
+    }
+}
+
+#[test]
+fn a_command_on_the_keys_of_sleeping_threads_wakes_none() {
+    for threads in [2, 8, 64] {
+        let mut node = MemoryNode::start(threads);
+        let ([a, b], client) = (node.keys(), node.connect(0));
+        let mut commands = vec![
+            format!("SET {b} 1\r\nGET {b}\r\nSET {a} 1"),
+            format!("WATCH {b}\r\nMULTI\r\nINCR {a}\r\nINCR {b}\r\nEXEC"),
+            format!("EVAL {SCRIPT} 2 {a} {b}"),
+            format!("EVAL {SCRIPT} 2 {b} {b}"),
+            format!("LPUSH {{{a}}}l 1\r\nRPOPLPUSH {{{a}}}l {{{b}}}l\r\nBRPOP {{{b}}}l 0"),
+        ];
+        if threads <= 8 {
+            commands.push(format!("MSET {a} 1 {b} 1\r\nMGET {a} {b}\r\nSCAN 0"));
+        }
+        for command in commands.iter().map(|it| format!("{it}\r\n")) {
+            // The first run compiles its script, and takes new memory.
+            let expected =
+                (node.talk_alone(&client, &command) + &node.talk(&client, "")).lines().count();
+            let replies = node.talk_alone(&client, &command);
+            assert_eq!(replies.lines().count(), expected, "{command}{replies}");
+            assert!(!(1..threads).any(|thread| node.has_notified(thread)), "{command}");
+        }
+    }
+}
+
+#[test]
+fn transactions_that_find_a_core_in_use_share_one_loan() {
+    for (threads, units) in [2, 8, 64].into_iter().flat_map(|it| [(it, 1), (it, 16)]) {
+        let mut node = MemoryNode::start(threads);
+        let [a, b] = node.keys();
+        let clients = [0; 10].map(|core| node.connect(core));
+        let unit = format!("MULTI\r\nINCR {a}\r\nINCR {b}\r\nEXEC\r\nEVAL {SCRIPT} 2 {a} {b}\r\n");
+        node.talk_alone(&clients[0], &unit);
+        node.talk(&clients[0], "");
+        clients.iter().for_each(|client| node.net.write(client, unit.repeat(units).as_bytes()));
+        // The owner is amid a turn of its own.
+        node.turn(0);
+        assert!(node.threads[0].0.has_work() && !node.has_notified(1));
+        node.borrowing_turn(0);
+        assert!(!node.threads[0].0.has_work() && !node.has_notified(1));
+        node.turn(0);
+        assert!(clients.iter().all(|it| node.read(it).matches(':').count() == 3 * units));
+    }
+}
+
+#[test]
+fn a_batch_first_serves_the_requests_that_have_a_ticket() {
+    let mut node = MemoryNode::start(3);
+    let ([_, data, pointer], [writer, reader]) = (node.keys(), [2, 0].map(|it| node.connect(it)));
+    node.talk(&writer, &format!("SET {data} 0\r\nSET {pointer} 0\r\n"));
+    node.net.write(&writer, format!("SET {data} 1\r\nSET {pointer} 1\r\n").as_bytes());
+    // Core 1 gets no turn, so the earlier write is still on its way.
+    (0..3).for_each(|_| node.turn(2));
+    let request = format!("MULTI\r\nGET {pointer}\r\nGET {data}\r\nEXEC\r\n");
+    let replies = node.talk_alone(&reader, &request) + &node.talk_alone(&reader, "");
+    assert!(replies.ends_with("*2\r\n$1\r\n1\r\n$1\r\n1\r\n"), "{replies}");
+    (0..3).for_each(|_| node.turn(2));
+    assert_eq!(node.read(&writer), "+OK\r\n+OK\r\n");
+}
+
+#[test]
+fn a_write_to_a_borrowed_core_wakes_its_blocked_clients_and_subscribers() {
+    let mut node = MemoryNode::start(2);
+    let ([_, key], [writer, waiter]) = (node.keys(), [0, 1].map(|it| node.connect(it)));
+    for (wait, write) in [
+        (format!("BLPOP {key} 0\r\n"), format!("MULTI\r\nRPUSH {key} job\r\nEXEC\r\n")),
+        (
+            format!("BLPOP {key} 0\r\n"),
+            format!("EVAL \"redis.call('rpush',KEYS[1],'job')\" 1 {key}\r\n"),
+        ),
+        ("SUBSCRIBE news\r\n".into(), "MULTI\r\nPUBLISH news job\r\nEXEC\r\n".into()),
+    ] {
+        node.talk_alone(&writer, &write);
+        node.talk(&writer, &format!("DEL {key}\r\n"));
+        node.talk(&waiter, &wait);
+        node.talk_alone(&writer, &write);
+        assert!(node.has_notified(1), "{write}");
+        assert!(node.talk(&waiter, "").ends_with("job\r\n"), "{write}");
+        assert!(!node.read(&writer).contains("-ERR"), "{write}");
+    }
+}
+
+#[test]
+fn a_long_script_that_began_on_a_borrowed_core_holds_only_its_keys() {
+    let mut node = MemoryNode::start(2);
+    let ([_, key], [writer, reader]) = (node.keys(), [0, 1].map(|it| node.connect(it)));
+    let script =
+        r#""redis.call('incr',KEYS[1]) for i=1,1e6 do end return redis.call('incr',KEYS[1])""#;
+    assert_eq!(node.talk_alone(&writer, &format!("EVAL {script} 1 {key}\r\n")), "");
+    assert!(node.threads[1].0.core(1).unwrap().engine().has_locks());
+    assert_eq!(node.talk(&reader, &format!("GET {{{key}}}other\r\n")), "$-1\r\n");
+    assert_eq!(node.talk(&reader, &format!("GET {key}\r\n")), "");
+    node.run(2000);
+    assert_eq!([node.read(&writer), node.read(&reader)], [":2\r\n", "$1\r\n2\r\n"]);
+}
+
+#[test]
+fn a_transaction_for_a_stuck_thread_takes_the_mesh_and_lets_its_own_thread_sleep() {
+    let mut node = MemoryNode::start(2);
+    let ([own, far], [client, other]) = (node.keys(), [0, 0].map(|it| node.connect(it)));
+    node.talk_alone(&client, "PING\r\n");
+    node.net.write(&client, format!("MULTI\r\nINCR {far}\r\nEXEC\r\n").as_bytes());
+    node.net.write(&other, format!("INCR {own}\r\n").as_bytes());
+    (0..3).for_each(|_| node.turn(0));
+    assert!(!node.threads[0].0.has_work());
+    assert_eq!(node.read(&other), ":1\r\n");
+    assert!(node.talk(&client, "").ends_with("*1\r\n:1\r\n"));
+}
+
+#[test]
+fn the_log_is_never_whole_between_a_borrowed_shard_and_another() {
+    let mut node = MemoryNode::start_with(2, Some(JournalConfig::new("log".into())));
+    let ([one, other], client) = (node.keys(), node.connect(0));
+    let talk = |node: &mut MemoryNode, request: &str| node.talk_alone(&client, request);
+    check_log_of_pipelines(&mut node, [&one, &other], talk);
+}
