@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use crate::clients::Clients;
 use crate::clients::wait_queue::WaitQueue;
-use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::connection::{Life, List};
 use crate::context::CoreContext;
 use crate::core_message::{CoreMessage, ReplyTo, WaitMessage};
@@ -26,6 +25,7 @@ use ringlane_cluster_types::link::Peer;
 use ringlane_config::Config;
 use ringlane_engine::{Engine, PLACE_BYTES, RENEW_EVERY, Transaction};
 use ringlane_io::Token;
+use ringlane_io::connection_memory::UNCOUNTED_BYTES;
 use ringlane_protocol::resp::{PopQuery, ProgramQuery, encode_no_list};
 use ringlane_protocol::{ReplyForm, encode};
 use ringlane_types::ValueType;

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use crate::connection::eof_probe::EofProbeQueue;
-use crate::connection::memory::{ConnectionMemory, Holding};
 use crate::connection::moving::Detached;
 use crate::connection::table::ConnectionTable;
 use crate::connection::transport::Transport;
@@ -16,6 +15,7 @@ use crate::node::SharedNode;
 use ready_lists::ReadyLists;
 use ringlane_config::{Config, ListenerKind, NodeConfig};
 use ringlane_engine::{Engine, Session};
+use ringlane_io::connection_memory::{ConnectionMemory, Holding};
 use ringlane_io::{Host, IoQueue, IoRequest, SendBuffer, Token, loans};
 use ringlane_metrics::stats::ConnectionCounters;
 use ringlane_protocol::Protocols;

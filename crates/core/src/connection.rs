@@ -9,22 +9,20 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::time::Duration;
 
-use memory::{Charge, ConnectionMemory, Holding, UNCOUNTED_BYTES};
 use pending::Pending;
 use ringlane_config::ListenerKind;
 use ringlane_engine::{BoundedOutput, Session};
+use ringlane_io::connection_memory::{Charge, ConnectionMemory, Holding, UNCOUNTED_BYTES};
 use ringlane_io::layer::LayerAcceptor;
 use ringlane_io::{Host, Moved, Token};
 use ringlane_metrics::stats::ConnectionAddress;
 use ringlane_types::time::Instant;
 use transport::Transport;
 
-pub(crate) mod ebb;
 pub(crate) mod eof_probe;
 mod forwarding;
 pub(crate) mod held_sends;
 mod layered;
-pub(crate) mod memory;
 pub(crate) mod moving;
 mod outgoing;
 mod pending;

@@ -1,7 +1,6 @@
 //! The two destinations of a core's outgoing messages: the queues to other cores (the mesh), and
 //! the TCP connections to other nodes (the links).
 
-use super::connection::memory::{Charge, ConnectionMemory, UNCOUNTED_BYTES};
 use super::core_message::{CoreMessage, ReplyTo};
 use super::links::LinkTable;
 use super::mesh::Mesh;
@@ -12,6 +11,7 @@ use ringlane_coordinator::ClientRef;
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_engine::{Engine, Loan, Outbox, Transaction};
 use ringlane_io::Token;
+use ringlane_io::connection_memory::{Charge, ConnectionMemory, UNCOUNTED_BYTES};
 use ringlane_metrics::latency::Stopwatch;
 use ringlane_protocol::pipeline::Claim;
 use ringlane_protocol::timed_calls::TimedCalls;

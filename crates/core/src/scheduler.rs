@@ -8,9 +8,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::connection::memory::Waiters;
 use crate::connection::{Connection, List};
 use capacity_queue::{AlternatingQueue, CapacityQueue, Standing};
+use ringlane_io::connection_memory::Waiters;
 use ringlane_types::Budget;
 use ringlane_types::time::Instant;
 

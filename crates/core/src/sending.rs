@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use crate::clients::Clients;
 use crate::connection::held_sends::HeldSends;
-use crate::connection::memory::Charge;
 use crate::connection::{Connection, DEFERRALS_MAX, Life, List};
 use crate::context::CoreContext;
 use crate::limits::rate_limiting::RateLimiters;
 use crate::monitors::{MonitorClients, monitor_disconnect};
 use crate::stats::request_timer::RequestTimer;
+use ringlane_io::connection_memory::Charge;
 use ringlane_io::{IoQueue, IoRequest, SEND_BYTES_MAX, SendBuffer, SendOutcome, Token};
 use ringlane_types::time::Instant;
 

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster_io::CoreCluster;
-use crate::connection::ebb::Traffic;
 use crate::context::CoreContext;
 use crate::core_message::CoreMessage;
 use crate::core_state::CoreState;
@@ -28,6 +27,7 @@ use ringlane_cluster_types::mode::Mode;
 use ringlane_config::Config;
 use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
+use ringlane_io::ebb::Traffic;
 use ringlane_io::{IoQueue, IoRequest};
 use ringlane_metrics::latency::StallCause;
 use ringlane_metrics::stats::ConnectionStats;

@@ -9,7 +9,9 @@
 #![deny(missing_docs, unreachable_pub)]
 
 pub mod balancer;
+pub mod connection_memory;
 mod core_set;
+pub mod ebb;
 mod event;
 pub mod layer;
 pub mod loans;

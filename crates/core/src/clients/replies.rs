@@ -5,9 +5,9 @@ use std::cell::Cell;
 
 use super::Clients;
 use crate::connection::Connection;
-use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::core_message::ReplyTo;
 use ringlane_engine::Monitor;
+use ringlane_io::connection_memory::UNCOUNTED_BYTES;
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{Completion, ReplyPart};
 use ringlane_protocol::{Output, ReplyContext, ReplyForm};

@@ -115,8 +115,8 @@ mod tests {
     use std::os::fd::OwnedFd;
 
     use super::*;
-    use crate::connection::memory::ConnectionMemory;
     use ringlane_config::ListenerKind;
+    use ringlane_io::connection_memory::ConnectionMemory;
     use ringlane_testing::network::MemoryNet;
 
     /// Connections opened at `start`, with the other ends of their sockets.

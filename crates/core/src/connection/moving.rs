@@ -5,12 +5,12 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::memory::ConnectionMemory;
 use super::pending::Pending;
 use super::transport::Transport;
 use super::{Connection, Life, List, Receive};
 use ringlane_config::{ListenerKind, TransportKind};
 use ringlane_engine::Session;
+use ringlane_io::connection_memory::ConnectionMemory;
 use ringlane_io::layer::Layer;
 use ringlane_io::{Host, Token};
 use ringlane_protocol::Decoder;

@@ -4,8 +4,8 @@
 use std::mem;
 use std::rc::Rc;
 
-use super::memory::ConnectionMemory;
 use ringlane_engine::BoundedOutput;
+use ringlane_io::connection_memory::ConnectionMemory;
 use ringlane_io::{Pinned, SendBuffer};
 use ringlane_protocol::Output;
 use ringlane_shard::Shard;

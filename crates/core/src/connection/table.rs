@@ -144,8 +144,8 @@ impl ConnectionTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connection::memory::ConnectionMemory;
     use ringlane_config::ListenerKind;
+    use ringlane_io::connection_memory::ConnectionMemory;
     use ringlane_testing::network::MemoryNet;
     use ringlane_types::time::Instant;
 

@@ -5,7 +5,6 @@ use std::os::fd::OwnedFd;
 use log::Level;
 
 use super::CoreState;
-use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::connection::{Life, List, Receive};
 use crate::context::CoreContext;
 use crate::limits::rate_limiting::OverQuota;
@@ -13,6 +12,7 @@ use crate::node::quota::QuotaShare;
 use crate::node_commands::users;
 use crate::outbound::Outbound;
 use ringlane_config::ListenerKind;
+use ringlane_io::connection_memory::UNCOUNTED_BYTES;
 use ringlane_io::layer::{Established, LayerEvent, ReceiveOutcome};
 use ringlane_io::{ReceiveEnd, Token};
 use ringlane_types::log_limiter::LogKind;

@@ -5,12 +5,12 @@ use std::mem;
 
 use super::{COMMAND_REQUESTS, CoreState};
 use crate::clients::assert_item_free;
-use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::connection::{Connection, Input, Life, List, Outgoing};
 use crate::context::CoreContext;
 use crate::monitors::attribute_to;
 use crate::outbound::{ConnectionOutbox, Outbound};
 use ringlane_engine::{Engine, Outbox, Progress, Session, Stop};
+use ringlane_io::connection_memory::UNCOUNTED_BYTES;
 use ringlane_metrics::latency::StallCause;
 use ringlane_protocol::Context;
 use ringlane_protocol::resp::ends_pause;

@@ -14,13 +14,13 @@ use log::Level;
 
 use crate::clients::Clients;
 use crate::clients::wait_queue::WaitQueue;
-use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::connection::{Connection, List};
 use crate::context::CoreContext;
 use crate::node::SharedNode;
 use crate::node::quota::{Meter, Owner, QuotaShare, Resource, UserShare};
 use ringlane_config::{AddressLimits, ListenerKind, TransportKind};
 use ringlane_engine::Stop;
+use ringlane_io::connection_memory::UNCOUNTED_BYTES;
 use ringlane_types::Budget;
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;

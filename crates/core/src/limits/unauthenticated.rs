@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::clients::Clients;
 use crate::connection::List;
-use crate::connection::memory::UNCOUNTED_BYTES;
 use ringlane_io::Token;
+use ringlane_io::connection_memory::UNCOUNTED_BYTES;
 use ringlane_types::time::Instant;
 
 /// How long a client may stay unauthenticated.

@@ -9,9 +9,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::clients::Clients;
-use crate::connection::memory::UNCOUNTED_BYTES;
 use crate::connection::{Connection, List};
 use ringlane_io::Token;
+use ringlane_io::connection_memory::UNCOUNTED_BYTES;
 use ringlane_types::time::Instant;
 
 /// An upload without progress for this long is refused in favour of others.

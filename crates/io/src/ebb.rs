@@ -32,7 +32,7 @@ impl Ebb {
 
 /// Follows a core's traffic, which also passes through buffers that no connection is charged for.
 #[derive(Debug, Default)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     total_bytes: u64,
     ebb: Ebb,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Traffic {
 impl Traffic {
     /// Whether heavy traffic has ended a while ago. The core has now received and sent `total_bytes` since its
     /// statistics were reset.
-    pub(crate) fn has_ebbed(&mut self, total_bytes: u64, now: Instant) -> bool {
+    pub fn has_ebbed(&mut self, total_bytes: u64, now: Instant) -> bool {
         let before = std::mem::replace(&mut self.total_bytes, total_bytes);
         self.ebb.has_ebbed(total_bytes.saturating_sub(before), now)
     }

@@ -12,10 +12,10 @@
 //! completely. A connection that had the exemption must queue for it again. Input that clients sent
 //! before they were held back arrives regardless, and may take as much as the share again; beyond
 //! that, clients are disconnected. The more is held, the less each connection may hold: see
-//! [`ConnectionMemory::pressure_level`]. As a last resort, `limits::stalled` selects connections to
+//! [`ConnectionMemory::pressure_level`]. As a last resort, the core selects connections to
 //! close.
 //!
-//! Each use is limited to a fraction of the share: see [`part`]. Large transfers cannot block small
+//! Each use is limited to a fraction of the share: see `part`. Large transfers cannot block small
 //! ones. While long replies wait, uploads keep to their own fraction, and vice versa, so that
 //! neither blocks the other. Only a few MiB of long replies are in transit at a time: more would
 //! only delay the short replies after them.
@@ -25,7 +25,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use super::ebb::Ebb;
+use crate::ebb::Ebb;
 use ringlane_protocol::pipeline::Claim;
 use ringlane_types::time::Instant;
 
@@ -33,7 +33,7 @@ use ringlane_types::time::Instant;
 mod tests;
 
 /// Uncounted bytes per connection.
-pub(crate) const UNCOUNTED_BYTES: usize = 8 << 10;
+pub const UNCOUNTED_BYTES: usize = 8 << 10;
 /// Longest reply that may use the last eighth of the share.
 const SHORT_BYTES: usize = 32 << 10;
 /// Maximum bytes of long replies in transit to one core.
@@ -44,21 +44,21 @@ const PENDING_BYTES_MAX: usize = 64 << 10;
 /// How much of the share each use may take, in 32nds.
 mod part {
     /// Everything except short replies: incomplete lines, transactions and collected replies.
-    pub(crate) const HELD: usize = 31;
+    pub(super) const HELD: usize = 31;
     /// Uploads and long replies together. The rest is for replies of a few KiB.
-    pub(crate) const LONG: usize = 28;
+    pub(super) const LONG: usize = 28;
     /// Uploads.
-    pub(crate) const UPLOADS: usize = 24;
+    pub(super) const UPLOADS: usize = 24;
     /// Uploads while long replies wait.
-    pub(crate) const UPLOADS_BESIDE_REPLIES: usize = 12;
+    pub(super) const UPLOADS_BESIDE_REPLIES: usize = 12;
     /// Long replies while uploads wait.
-    pub(crate) const REPLIES_BESIDE_UPLOADS: usize = 16;
+    pub(super) const REPLIES_BESIDE_UPLOADS: usize = 16;
     /// Replies that reserve more than they may need.
-    pub(crate) const GENEROUS: usize = 16;
+    pub(super) const GENEROUS: usize = 16;
     /// Input sent before its client was held back. This much does not delay other clients.
-    pub(crate) const QUEUED: usize = 8;
+    pub(super) const QUEUED: usize = 8;
     /// Everything. A client that sends more is disconnected.
-    pub(crate) const ALL: usize = 64;
+    pub(super) const ALL: usize = 64;
 
     const _: () = assert!(UPLOADS_BESIDE_REPLIES + REPLIES_BESIDE_UPLOADS <= LONG);
     const _: () = assert!(UPLOADS < LONG && LONG < HELD && HELD < 32 && 32 + QUEUED < ALL);
@@ -66,7 +66,7 @@ mod part {
 
 /// One core's connection memory account, shared by its connections.
 #[derive(Debug)]
-pub(crate) struct ConnectionMemory {
+pub struct ConnectionMemory {
     /// Limit of held and reserved bytes.
     share: usize,
     /// Configured limit of unsent reply bytes per connection.
@@ -102,7 +102,7 @@ pub(crate) struct ConnectionMemory {
 
 /// One connection's account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Charge {
+pub struct Charge {
     held: u32,
     reserved: u32,
     /// Bytes of the admitted upload, including the part not yet received.
@@ -113,7 +113,7 @@ pub(crate) struct Charge {
 
 impl Charge {
     /// Bytes released if the connection closes.
-    pub(crate) fn total(&self) -> usize {
+    pub fn total(&self) -> usize {
         [self.held, self.reserved, self.upload, self.queued]
             .map(|bytes| bytes as usize)
             .iter()
@@ -123,7 +123,7 @@ impl Charge {
 
 /// The bytes that a connection holds or has reserved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Holding {
+pub struct Holding {
     /// Bytes held, excluding the fields below.
     pub bytes: usize,
     /// Bytes that the next receive may add to a long line. Charged in advance, since many
@@ -139,7 +139,7 @@ pub(crate) struct Holding {
 
 /// The kinds of transfer that are waiting for memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Waiters {
+pub struct Waiters {
     /// Long replies.
     pub replies: bool,
     /// Uploads.
@@ -149,7 +149,7 @@ pub(crate) struct Waiters {
 impl ConnectionMemory {
     /// An account of `share` bytes for connections with at most `output_bytes_max` unsent bytes
     /// each.
-    pub(crate) fn new(share: usize, output_bytes_max: usize) -> Rc<Self> {
+    pub fn new(share: usize, output_bytes_max: usize) -> Rc<Self> {
         Rc::new(Self {
             share,
             output_bytes_max,
@@ -173,7 +173,7 @@ impl ConnectionMemory {
     }
 
     /// Bytes held, with those that uploads may still bring, and their peak.
-    pub(crate) fn usage(&self) -> (usize, usize) {
+    pub fn usage(&self) -> (usize, usize) {
         (self.total_held(), self.peak.get())
     }
 
@@ -189,49 +189,51 @@ impl ConnectionMemory {
 
     /// How many times total usage has halved the per-connection limits.
     #[inline]
-    pub(crate) fn pressure_level(&self) -> u32 {
+    pub fn pressure_level(&self) -> u32 {
         self.pressure_level.get()
     }
 
     /// Unsent reply bytes beyond which a connection temporarily gets no further replies.
     #[inline]
-    pub(crate) fn output_bytes_max(&self) -> usize {
+    pub fn output_bytes_max(&self) -> usize {
         self.output_bytes_max >> self.pressure_level.get()
     }
 
-    pub(crate) fn pipeline_bytes_max(&self) -> usize {
+    /// Maximum bytes of replies that a pipeline may have waiting.
+    pub fn pipeline_bytes_max(&self) -> usize {
         self.pipeline_bytes_max.get()
     }
 
-    pub(crate) fn set_pipeline_bytes_max(&self, bytes: usize) {
+    /// Changes [`ConnectionMemory::pipeline_bytes_max`].
+    pub fn set_pipeline_bytes_max(&self, bytes: usize) {
         self.pipeline_bytes_max.set(bytes);
     }
 
     /// Maximum input bytes buffered for a blocked connection.
-    pub(crate) fn pending_bytes_max(&self) -> usize {
+    pub fn pending_bytes_max(&self) -> usize {
         PENDING_BYTES_MAX >> self.pressure_level.get()
     }
 
     /// Whether connection `index` may hold `bytes` more of an incomplete line or a transaction.
-    pub(crate) fn admits(&self, index: u32, bytes: usize) -> bool {
+    pub fn admits(&self, index: u32, bytes: usize) -> bool {
         self.has_capacity(bytes) || self.exempt.get() == Some(index) || self.exempts(index)
     }
 
     /// Whether a collected reply may hold `bytes` more. If not, the reply is refused.
-    pub(crate) fn admits_collected(&self, bytes: usize) -> bool {
+    pub fn admits_collected(&self, bytes: usize) -> bool {
         let admits = self.has_capacity(bytes);
         self.wanted.set(self.wanted.get() || !admits);
         admits
     }
 
     /// Whether `bytes` more fit into the share.
-    pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
+    pub fn has_capacity(&self, bytes: usize) -> bool {
         self.total_held() + bytes <= self.part(part::HELD)
     }
 
     /// Whether connection `index` may receive a value of `bytes` bytes. One value at a time is
     /// admitted although it does not fit.
-    pub(crate) fn admits_upload(&self, index: u32, charge: &mut Charge, bytes: usize) -> bool {
+    pub fn admits_upload(&self, index: u32, charge: &mut Charge, bytes: usize) -> bool {
         let more = bytes.saturating_sub(charge.upload as usize);
         if more == 0 {
             return true;
@@ -255,7 +257,7 @@ impl ConnectionMemory {
 
     /// Records that connection `index` has handed off its whole upload. Its next upload needs a new
     /// admission, and waits if others are waiting.
-    pub(crate) fn end_upload(&self, index: u32, charge: &mut Charge) {
+    pub fn end_upload(&self, index: u32, charge: &mut Charge) {
         self.uploads.set(self.uploads.get() - charge.upload as usize);
         charge.upload = 0;
         self.freed.set(true);
@@ -273,37 +275,31 @@ impl ConnectionMemory {
 
     /// Records which kinds of transfer wait for memory.
     #[inline]
-    pub(crate) fn set_waiters(&self, waiters: Waiters) {
+    pub fn set_waiters(&self, waiters: Waiters) {
         self.waiters.set(waiters);
     }
 
     /// The connections that hold the two exclusive exemptions. They resume first, since others wait
     /// for them.
-    pub(crate) fn privileged(&self) -> [Option<u32>; 2] {
+    pub fn privileged(&self) -> [Option<u32>; 2] {
         [self.exempt.get(), self.first.get()]
     }
 
     /// Sets the waiting connection that is next in line, and so may take the exemption.
     #[inline]
-    pub(crate) fn set_turn(&self, index: Option<u32>) {
+    pub fn set_turn(&self, index: Option<u32>) {
         self.turn.set(index);
     }
 
     /// Whether `bytes` more may be held of input that clients sent before they were held back. The
     /// exempt connection's bytes do not count against other connections.
-    pub(crate) fn admits_excess(&self, bytes: usize) -> bool {
+    pub fn admits_excess(&self, bytes: usize) -> bool {
         self.total_held() + bytes <= self.part(part::ALL) + self.exempt_bytes.get()
     }
 
     /// Reserves `bytes` for a reply in transit to connection `index`, if they fit.
     #[inline]
-    pub(crate) fn reserve(
-        &self,
-        index: u32,
-        charge: &mut Charge,
-        bytes: usize,
-        claim: Claim,
-    ) -> bool {
+    pub fn reserve(&self, index: u32, charge: &mut Charge, bytes: usize, claim: Claim) -> bool {
         if bytes <= UNCOUNTED_BYTES && *charge == Charge::default() && claim != Claim::Generous {
             return true;
         }
@@ -379,7 +375,7 @@ impl ConnectionMemory {
 
     /// Records what connection `index` holds, and what is still on its way to it.
     #[inline]
-    pub(crate) fn reconcile(&self, index: u32, charge: &mut Charge, holding: Holding) {
+    pub fn reconcile(&self, index: u32, charge: &mut Charge, holding: Holding) {
         let Holding { bytes, next, reserved, upload, queued } = holding;
         let counted = |bytes: usize| bytes.saturating_sub(UNCOUNTED_BYTES).min(u32::MAX as usize);
         let bytes = bytes + next;
@@ -430,56 +426,56 @@ impl ConnectionMemory {
     }
 
     /// Records a peak of client memory under another limit, so that it is trimmed too.
-    pub(crate) fn record_peak(&self, bytes: usize) {
+    pub fn record_peak(&self, bytes: usize) {
         self.recent_peak.set(self.recent_peak.get().max(bytes));
     }
 
     /// Whether usage has been low for a while after a peak: the time to return memory to the
     /// operating system. Call it periodically; true once per peak.
-    pub(crate) fn should_trim(&self, now: Instant) -> bool {
+    pub fn should_trim(&self, now: Instant) -> bool {
         self.ebb.has_ebbed(self.recent_peak.replace(self.total_held()) as u64, now)
     }
 
     /// Records that another resource was released that connections may wait for.
-    pub(crate) fn record_freed(&self) {
+    pub fn record_freed(&self) {
         self.freed.set(true);
     }
 
     /// Whether it is worth retrying denied requests.
-    pub(crate) fn take_freed(&self) -> bool {
+    pub fn take_freed(&self) -> bool {
         self.freed.take()
     }
 
     /// Whether a request was denied since [`ConnectionMemory::take_wanted`].
-    pub(crate) fn is_wanted(&self) -> bool {
+    pub fn is_wanted(&self) -> bool {
         self.wanted.get()
     }
 
     /// Whether a request was denied because others hold too much. Once true, false until it happens
     /// again.
-    pub(crate) fn take_wanted(&self) -> bool {
+    pub fn take_wanted(&self) -> bool {
         self.wanted.take() || self.total_held() > self.share
     }
 
     /// Whether released memory has not been requested since.
-    pub(crate) fn is_freed(&self) -> bool {
+    pub fn is_freed(&self) -> bool {
         self.freed.get()
     }
 
     /// Bytes that must be released before any capacity is free.
-    pub(crate) fn excess(&self) -> usize {
+    pub fn excess(&self) -> usize {
         self.used().saturating_sub(self.part(part::LONG))
     }
 
     /// Bytes to release until half of the share is free: many may have waited, and stall as soon as
     /// they are admitted.
-    pub(crate) fn shortage(&self) -> usize {
+    pub fn shortage(&self) -> usize {
         self.total_held().max(self.used()).saturating_sub(self.part(part::GENEROUS))
     }
 
     /// Ends the exemption of a connection that waits for its client, so that another can take it.
     /// False if so much is held that the connections would only block each other.
-    pub(crate) fn pass_on_exemption(&self) -> bool {
+    pub fn pass_on_exemption(&self) -> bool {
         let passes = self.total_held() <= self.part(part::ALL - part::QUEUED);
         if passes {
             self.end_exemption();

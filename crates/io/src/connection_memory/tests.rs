@@ -1,6 +1,6 @@
 //! Tests the accounting and limits of the memory that connections hold outside the shard.
 use super::*;
-use crate::connection::ebb::EBB;
+use crate::ebb::EBB;
 
 const MIB: usize = 1 << 20;
 
