@@ -8,6 +8,7 @@
 //! With `--nocapture` each failure prints its growth, and with `RINGLANE_SIM_TRACE=1` each comparison.
 
 mod callgrind;
+mod ceiling;
 mod complexity;
 mod fixture;
 mod probe;

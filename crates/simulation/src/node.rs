@@ -47,6 +47,8 @@ struct SimThread {
 pub struct SimNode {
     /// What its threads share.
     pub state: Arc<SharedNode>,
+    /// The threads whose instructions the cost check counts.
+    pub counted_threads: std::ops::Range<usize>,
     threads: Vec<SimThread>,
     /// For each core, the connections in its listener's queue.
     accepted: Vec<Vec<OwnedFd>>,
@@ -112,6 +114,7 @@ impl SimNode {
         let control = (shape.is_cluster())
             .then(|| Control::new(&state, address(number), hash_seed, recovered.flatten()));
         Self {
+            counted_threads: 0..cores,
             threads: threads.collect(),
             accepted: (0..cores).map(|_| Vec::new()).collect(),
             inboxes: Inboxes::new(cores),
@@ -251,13 +254,14 @@ impl SimNode {
         self.woken.fetch_and(!(1 << number), Relaxed);
         let SimThread { thread_cores, back_end, due, is_deferring, .. } = &mut self.threads[number];
         let completions = back_end.reap(|token: Token, at, bytes: &[u8]| {
-            let shard = thread_cores.core_mut(token.core()).engine_mut().shard_mut();
-            shard.staged_mut(at..at + bytes.len()).copy_from_slice(bytes);
+            let core = thread_cores.core_mut(token.core());
+            core.receive_target(token, at..at + bytes.len()).copy_from_slice(bytes);
         });
         if *is_deferring && completions.is_empty() && !thread_cores.has_work() {
             thread_cores.end_deferrals();
         }
-        run_cores(thread_cores, &mut self.accepted, completions);
+        let run = if self.counted_threads.contains(&number) { run_counted } else { run_cores };
+        run(thread_cores, &mut self.accepted, completions);
         thread_cores
             .cores()
             .filter_map(|core| thread_cores.core(core))
@@ -290,7 +294,15 @@ impl SimNode {
     }
 }
 
-/// The product's part of a turn. The cost check counts its instructions, and finds it by name.
+/// The cost check counts the instructions of this function, and finds it by name.
+#[inline(never)]
+fn run_counted(cores: &mut ThreadCores, accepted: &mut [Vec<OwnedFd>], events: Vec<Completion>) {
+    run_cores(cores, accepted, events);
+    // Keeps the call above from becoming a jump.
+    std::hint::black_box(());
+}
+
+/// The product's part of a turn.
 #[inline(never)]
 fn run_cores(
     thread_cores: &mut ThreadCores,

@@ -13,7 +13,7 @@ use ringlane_harness::scratch_dir;
 /// Names callgrind's output file to the process under it.
 const OUTPUT: &str = "RINGLANE_CALLGRIND_OUTPUT";
 /// The function in which the simulation calls the product.
-const COUNTED: &str = "ringlane_simulation::node::run_cores";
+const COUNTED: &str = "ringlane_simulation::node::run_counted";
 /// Keeps glibc from `rep movsb`, which callgrind executes and counts byte by byte.
 const VECTOR_COPIES: &str =
     "glibc.cpu.x86_rep_movsb_threshold=1000000000:glibc.cpu.x86_rep_stosb_threshold=1000000000";
