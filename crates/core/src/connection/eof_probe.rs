@@ -101,7 +101,10 @@ impl EofProbeQueue {
             }
             connection.lists.leave(List::EofProbeQueue);
             connection.session.pipeline.release_capacity();
-            let waits = connection.receive == Receive::Idle && connection.life == Life::Open;
+            // A stream may have ended before its long value began to wait for memory.
+            let may_be_cut_off = connection.life == Life::Open
+                || connection.life == Life::HalfClosed && connection.session.is_amid_value();
+            let waits = connection.receive == Receive::Idle && may_be_cut_off;
             if connection.receive.is_armed() || waits {
                 quiet.push(index);
             }
