@@ -38,7 +38,7 @@ pub(super) struct InlineCall<'c> {
 }
 
 fn has_borrowed(cores: &InlineCores, outbox: &impl Outbox) -> bool {
-    outbox.has_other_threads() && cores.iter().any(|(core, _)| outbox.is_borrowed(*core))
+    cores.iter().any(|(core, _)| outbox.is_borrowed(*core))
 }
 
 impl<O: Outbox> InlineKeys<'_, O> {
@@ -81,7 +81,11 @@ impl Engine {
             _ if self.router.config().core_count == 1 => cores.push((here, UndoLog::default())),
             _ => self.list_cores(call, cores).ok_or(Obstacle::Other)?,
         }
-        if has_borrowed(cores, outbox) {
+        if has_borrowed(cores, outbox) && cores.iter().all(|(core, _)| *core != here) {
+            // After a crash, a warm restart would drop this core's shard too.
+            if self.storage.shard.is_persistent() {
+                return Err(Obstacle::Other);
+            }
             // An interpreter never leaves its thread.
             add_core(cores, here).ok_or(Obstacle::Other)?;
         }
