@@ -67,7 +67,7 @@ const IMPURE: [(&str, &str); 22] = [
 ];
 
 /// Files that may hold unsafe code: each opens its fence with `#![allow(unsafe_code)]`.
-const UNSAFE_ALLOWED: [&str; 26] = [
+const UNSAFE_ALLOWED: [&str; 27] = [
     "crates/functions/src/population.rs",
     "crates/scripts/src/lua/exit.rs",
     "crates/scripts/src/lua/fiber.rs",
@@ -77,6 +77,7 @@ const UNSAFE_ALLOWED: [&str; 26] = [
     "crates/scripts/src/lua/stack.rs",
     "crates/types/src/values/memory.rs",
     "crates/memory/src/region.rs",
+    "crates/shard/src/items/loans.rs",
     "crates/sys/src/mapping.rs",
     "loadgen/src/net.rs",
     "crates/memory/src/prefetch.rs",

@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use ringlane_harness::resp::command;
-use ringlane_harness::{Client, Server, judges};
+use ringlane_harness::{Client, Server, THROUGH_THE_MESH, judges};
 use socket2::{Domain, Socket, Type};
 
 const MIB: u64 = 1 << 20;
@@ -163,7 +163,8 @@ fn a_deferred_read_sees_what_was_there_when_it_came() {
 
 #[test]
 fn clients_that_stall_are_closed_when_others_want_what_they_hold() {
-    let server = start(&["-m", "64", "--connection-memory", "2MiB"]);
+    let server =
+        start(&[&["-m", "64", "--connection-memory", "2MiB"], &THROUGH_THE_MESH[..]].concat());
     let mut bystander = server.connect();
     store_all(&mut bystander);
     let deaf: Vec<Client> = (0..8)

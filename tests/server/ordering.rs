@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use ringlane_harness::resp::command;
-use ringlane_harness::{Client, Server, wait_for};
+use ringlane_harness::{Client, Server, THROUGH_THE_MESH, wait_for};
 
 use crate::rollback::{TAGS, run};
 use crate::scripting::{reply, start};
@@ -72,7 +72,9 @@ fn so_do_values_that_exceed_their_reply_limit_or_arrive_in_pieces() {
 
 #[test]
 fn a_mixed_pipeline_gets_errors_for_the_long_values_that_cannot_be_buffered() {
-    let server = start(&[&THREADS[..], &["-m", "256", "--connection-memory", "8MiB"]].concat());
+    let server = start(
+        &[&THREADS[..], &THROUGH_THE_MESH, &["-m", "256", "--connection-memory", "8MiB"]].concat(),
+    );
     let (client, value) = (&mut server.connect(), "v".repeat(1 << 20));
     TAGS.iter().for_each(|key| assert_eq!(run(client, &format!("SET {key} {value}")), "+OK"));
     let gets = TAGS.map(|key| format!("GET {key}")).join("; ");

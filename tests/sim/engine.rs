@@ -196,7 +196,7 @@ proptest! {
 fn a_value_is_not_fed_while_its_memory_is_lent() {
     let mut node = TestNode::new(NodeSettings::default());
     node.talk(b"set key 0 0 50000\r\nbeginning", &[], &[0]);
-    assert!(node.engines[0].lend_target(&mut node.session, 1..=100).is_some());
+    assert!(node.session.lend_target(1..=100).is_some());
     node.feed();
 }
 

@@ -120,7 +120,7 @@ impl Clients {
             connection.receive == Receive::Idle && !connection.out.is_sending(),
             "a removed connection has no operation in flight"
         );
-        assert_item_free(engine, &connection.session);
+        assert_item_free(&mut connection.session);
         engine.tunnels().forget(index, &mut connection.session);
         engine.close(&mut connection.session);
         self.closed_remote.extend(connection.is_remote().then_some(index));
@@ -328,11 +328,12 @@ impl Clients {
 /// Checks, in builds with debug assertions, that no receive is in flight into the item of a value
 /// that is arriving: the engine writes, stores or frees it next.
 #[inline(always)]
-pub(crate) fn assert_item_free(engine: &Engine, session: &Session) {
-    if cfg!(debug_assertions) {
-        for span in session.item_spans() {
-            let start = engine.shard().memory().as_ptr().wrapping_add(span.offset as usize);
-            loans::assert_free(start, span.bytes as usize, "a value's item is used");
+pub(crate) fn assert_item_free(session: &mut Session) {
+    if cfg!(debug_assertions)
+        && let Some(item) = session.item_mut()
+    {
+        for part in item.value().parts() {
+            loans::assert_free(part.as_ptr(), part.len(), "a value's item is used");
         }
     }
 }

@@ -217,7 +217,7 @@ impl Sending {
         let holding = connection.holding();
         memory.reconcile(index, &mut connection.charge, holding);
         if !connection.is_finished() {
-            return connection.arm(io, core.engine, memory.pending_bytes_max());
+            return connection.arm(io, memory.pending_bytes_max());
         }
         monitor_disconnect(core, index);
         let connection = core.clients.at(index);

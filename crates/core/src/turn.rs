@@ -4,6 +4,7 @@
 //! of items and requests one send per connection.
 
 use std::mem;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ use ringlane_config::Config;
 use ringlane_engine::Engine;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_io::ebb::Traffic;
-use ringlane_io::{IoQueue, IoRequest};
+use ringlane_io::{IoQueue, IoRequest, Token};
 use ringlane_metrics::latency::StallCause;
 use ringlane_metrics::stats::ConnectionStats;
 use ringlane_types::time::Instant;
@@ -155,7 +156,16 @@ impl Core {
         self.core.engine()
     }
 
-    /// The engine, for snapshots and for the memory of [`IoRequest::ReceiveInto`].
+    /// The memory of an [`IoRequest::ReceiveInto`].
+    ///
+    /// # Panics
+    /// If `range` is not a part of the item that the connection receives into.
+    pub fn receive_target(&mut self, token: Token, range: Range<usize>) -> &mut [u8] {
+        let session = &mut self.core.clients_mut().at(token.index).session;
+        session.item_mut().expect("a value is arriving").part_mut(range)
+    }
+
+    /// The engine, for snapshots.
     #[inline]
     pub fn engine_mut(&mut self) -> &mut Engine {
         self.core.engine_mut()

@@ -548,7 +548,7 @@ fn needs_slices(deferred: &Deferred) -> bool {
 }
 
 /// An output that copies all values.
-pub(super) struct Copied<'o, O>(pub(super) &'o mut O);
+struct Copied<'o, O>(&'o mut O);
 
 impl<O: Output> Output for Copied<'_, O> {
     fn bytes(&mut self, bytes: &[u8]) {

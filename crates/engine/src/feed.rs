@@ -27,6 +27,9 @@ use ringlane_types::time::Instant;
 /// in small items, and that work is only counted after the batch.
 const BATCH_BYTES: usize = 16 << 10;
 
+/// A connection that expects longer replies borrows the cores of busy threads too.
+const LONG_REPLY_BYTES: usize = 64 << 10;
+
 /// An input up to this length passes a full outbox, so that SCRIPT KILL and PING get through while
 /// requests pile up behind a script.
 const BRIEF_INPUT_BYTES: usize = 32;
@@ -408,7 +411,9 @@ impl Engine {
     ) -> u32 {
         if !IS_CLUSTERED && self.router.config().core_count > 1 {
             if outbox.has_other_threads() && pipeline.is_empty() {
-                self.borrow_idle(batch.iter().map(|asked| asked.owner), outbox);
+                // The mesh would copy a long value.
+                let is_urgent = pipeline.usual_reply_limit(usize::MAX) > LONG_REPLY_BYTES;
+                self.borrow_cores(batch.iter().map(|asked| asked.owner), is_urgent, outbox);
             }
             if batch.len() > 1 {
                 self.prefetch_neighbours(batch, outbox);

@@ -7,20 +7,13 @@
 
 use arrayvec::ArrayVec;
 
-use crate::defer::{COPIED_BYTES_MAX, Copied};
+use crate::defer::COPIED_BYTES_MAX;
 use crate::output::write_reply;
 use crate::storage::STANDALONE;
-use crate::{
-    BATCH, Batch, BoundedOutput, Engine, LoadingState, Loan, Outbox, ParsedRequest, WORK_WEIGHT,
-    quantum,
-};
-use ringlane_protocol::pipeline::{Claim, Pipeline};
-use ringlane_protocol::{ReplyContext, encode};
+use crate::{BATCH, Batch, BoundedOutput, Engine, LoadingState, Loan, Outbox, ParsedRequest};
+use ringlane_protocol::pipeline::Pipeline;
 use ringlane_types::request::{Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
-
-/// Longest value that is copied from a neighbour's item straight to a connection's output.
-const COPIED_LONG_BYTES_MAX: u32 = 1 << 20;
 
 impl Engine {
     /// Whether this core may take the shortcut, as a client's core or as a neighbour.
@@ -33,11 +26,18 @@ impl Engine {
             && self.pubsub.trackers() == 0
     }
 
-    /// Borrows these cores, up to the first whose thread is not idle.
+    /// Borrows these cores, up to the first that is in use or, unless it `is_urgent`, whose thread is not idle.
     #[inline(never)]
-    pub(crate) fn borrow_idle(&self, cores: impl Iterator<Item = u32>, outbox: &mut impl Outbox) {
-        let mut others = cores.filter(|core| *core != self.router.core());
-        _ = self.allows_shortcut() && others.all(|core| outbox.borrow(core, false) == Loan::AtHand);
+    pub(crate) fn borrow_cores(
+        &self,
+        cores: impl Iterator<Item = u32>,
+        is_urgent: bool,
+        outbox: &mut impl Outbox,
+    ) -> Loan {
+        let mut loans = cores.filter(|core| *core != self.router.core()).map(|core| {
+            if self.allows_shortcut() { outbox.borrow(core, is_urgent) } else { Loan::Refused }
+        });
+        loans.find(|loan| *loan != Loan::AtHand).unwrap_or(Loan::AtHand)
     }
 
     /// Prefetches the buckets, and then the items, of the keys in `batch` that neighbours own.
@@ -78,52 +78,35 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> Option<u32> {
         let neighbour = self.free_neighbour(*owner, request, outbox)?;
-        // A value cannot be sent from its item, which only its own core may pin.
+        let is_sent_from_item = matches!(request.operation, Operation::Get(_))
+            && !(request.operation.returns_copy() || reply_context.form.copies_value())
+            && !reply_context.form.is_part();
         let limit = request.operation.reply_limit();
         let former = limit.map(|limit| std::mem::replace(limit, ReplyLimit(COPIED_BYTES_MAX)));
         let before = neighbour.storage.shard.work();
-        let mut long_bytes = None;
-        neighbour.storage.execute_here::<STANDALONE>(request, now, true, |response| {
-            if let Response::ReplyTooLarge { value_bytes, .. } = response {
-                long_bytes = Some(*value_bytes);
-                return;
+        loop {
+            let mut long_bytes = None;
+            neighbour.storage.execute_here::<STANDALONE>(request, now, true, |response| {
+                if let Response::ReplyTooLarge { value_bytes, .. } = response {
+                    return long_bytes = Some(*value_bytes);
+                }
+                self.commands.call(&reply_context.form);
+                self.commands.end_with(&reply_context.form, response);
+                write_reply(reply_context, response, pipeline, now, out);
+            });
+            let Some(bytes) = long_bytes else { break };
+            let limit = request.operation.reply_limit().expect("only these are put off");
+            neighbour.storage.shard.collect_loans();
+            let fits = u64::from(bytes) <= neighbour.storage.shard.foreign_pin_bytes_max();
+            if !is_sent_from_item || !fits || bytes <= limit.0 {
+                *limit = former?;
+                return None;
             }
-            self.commands.call(&reply_context.form);
-            self.commands.end_with(&reply_context.form, response);
-            write_reply(reply_context, response, pipeline, now, &mut Copied(out));
-        });
-        if let Some(value_bytes) = long_bytes {
-            *request.operation.reply_limit().expect("only these are put off") = former?;
-            let asked = (&*request, &*reply_context, *owner);
-            return self.copy_from_neighbour(asked, value_bytes, now, out, outbox);
+            *limit = ReplyLimit(bytes);
+            pipeline.record_reply(bytes as usize);
         }
+        out.pin_values(&mut neighbour.storage.shard);
         neighbour.traffic.served += 1;
         Some(neighbour.storage.shard.work().wrapping_sub(before))
-    }
-
-    /// Serves a plain read of a neighbour's value of `value_bytes`, if there is memory for a copy.
-    /// The mesh would copy it twice. Returns the work.
-    #[cold]
-    fn copy_from_neighbour(
-        &mut self,
-        (request, reply_context, owner): (&Request<'_>, &ReplyContext<'_>, u32),
-        value_bytes: u32,
-        now: Instant,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) -> Option<u32> {
-        let is_plain = matches!(request.operation, Operation::Get(_))
-            && !request.operation.may_change()
-            && !reply_context.form.copies_value();
-        let fits = value_bytes <= COPIED_LONG_BYTES_MAX && !out.is_full();
-        (is_plain && fits && outbox.reserve(value_bytes as usize, Claim::Usual)).then_some(())?;
-        let neighbour = outbox.neighbour(owner, false)?;
-        neighbour.traffic.served += 1;
-        neighbour.storage.execute(request, now, |response| {
-            self.commands.call(&reply_context.form);
-            self.commands.end_with(&reply_context.form, response);
-            encode(reply_context, response, now, &mut Copied(out));
-        });
-        Some(quantum::of_input(value_bytes as usize) / WORK_WEIGHT)
     }
 }

@@ -2,9 +2,9 @@
 //! first.
 //!
 //! The write takes its place in the connection's pipeline as soon as its command line or header has
-//! arrived. A value for this core's shard goes into its item once all the item's memory is
-//! allocated, which may take several event-loop iterations; most of the value can be received there
-//! directly. A value for another core, or on a cluster node, is collected in a buffer that grows as
+//! arrived. The value goes into its item once all the item's memory is allocated, which may take
+//! several event-loop iterations; most of the value can be received there directly. That includes the
+//! items of [neighbours](crate::neighbours). Any other value is collected in a buffer that grows as
 //! bytes arrive, and for which the caller must have memory. Without that memory the data is
 //! discarded and the write fails like any write that is refused for lack of memory, which for some
 //! commands removes the old value.
@@ -12,17 +12,17 @@
 //! In the Redis protocol, options may follow the value: see `options`.
 
 use std::mem;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use arrayvec::ArrayVec;
 
 use crate::transaction::Transactions;
-use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
+use crate::{BoundedOutput, Engine, InputState, Loan, Outbox, Session, Stop};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{Allowed, Completion, Order, Pipeline};
 use ringlane_protocol::{Context, ReplyContext, ReplyForm};
-use ringlane_shard::{Shard, StageRefusal, Staging, UndoLog};
-use ringlane_types::request::{Body, Consistency, Operation, Request, Span, Staged, StoreMode};
+use ringlane_shard::{Shard, StageRefusal, StagedValue, Staging, UndoLog};
+use ringlane_types::request::{Body, Consistency, Operation, Request, StoreMode, Value};
 use ringlane_types::time::{Deadline, Instant};
 use ringlane_types::{Budget, codec};
 
@@ -43,11 +43,13 @@ pub(crate) struct StreamingBody {
     consistency: Consistency,
     /// When the expiry time was computed, if the TTL starts once the value arrives, as in Redis.
     ttl_since: Option<Instant>,
+    /// The core of the key.
+    owner: u32,
     target: Target,
     order: Order,
     /// The tickets of this core's shard that precede the store, once its value is complete.
     tickets: Option<u64>,
-    /// A part of the item is lent for a direct receive: see [`Engine::lend_target`].
+    /// A part of the item is lent for a direct receive: see [`Session::lend_target`].
     is_lent: bool,
     /// Received bytes of the value.
     arrived: usize,
@@ -62,10 +64,10 @@ pub(crate) struct StreamingBody {
 /// Destination of a value.
 #[derive(Debug)]
 enum Target {
-    /// An item of this core's shard whose memory is being allocated.
+    /// An item whose memory is being allocated.
     Awaited(Staging),
-    /// An item of this core's shard.
-    Item(Staged, Vec<Span>),
+    /// An item of the owner's shard.
+    Item(StagedValue),
     /// A buffer, to be passed to the core or node that owns the key.
     Buffer(Vec<u8>),
 }
@@ -105,30 +107,32 @@ impl Session {
         }
     }
 
-    /// The memory of the item that a value is being received into, within [`Shard::memory`].
-    pub fn item_spans(&self) -> &[Span] {
-        match self.value().map(|value| &value.target) {
-            Some(Target::Item(_, spans)) => spans,
-            _ => &[],
-        }
+    /// The item that a value is being received into.
+    pub fn item_mut(&mut self) -> Option<&mut StagedValue> {
+        let InputState::Value(value) = &mut self.upcoming else { return None };
+        if let Target::Item(item) = &mut value.target { Some(item) } else { None }
     }
 
-    /// Returns the span of the item into which the next bytes of the value can be received
+    /// Returns the part of the item into which the next bytes of the value can be received
     /// directly, if one with a length within `bytes` is available.
-    pub fn receive_target(&self, bytes: RangeInclusive<usize>) -> Option<Span> {
-        let value = self.value()?;
-        let mut skip = value.arrived;
-        let span = self.item_spans().iter().find(|span| {
-            let is_inside = skip < span.bytes as usize;
-            skip -= if is_inside { 0 } else { span.bytes as usize };
-            is_inside
-        })?;
-        let capacity = (span.bytes as usize - skip).min(*bytes.end());
-        (capacity >= *bytes.start())
-            .then(|| Span { offset: span.offset + skip as u64, bytes: capacity as u32 })
+    pub fn receive_target(&self, bytes: RangeInclusive<usize>) -> Option<Range<usize>> {
+        let StreamingBody { target: Target::Item(item), arrived, .. } = self.value()? else {
+            return None;
+        };
+        let part = item.ranges_from(*arrived).next().filter(|it| it.len() >= *bytes.start())?;
+        Some(part.start..part.end.min(part.start + *bytes.end()))
     }
 
-    /// Ends the loan of [`Engine::lend_target`], into which `bytes` bytes were received. Feed the
+    /// Lends the [`Session::receive_target`] of the [item](Session::item_mut). Until
+    /// [`Session::received`], the engine panics if the session is fed, refused its value or closed.
+    pub fn lend_target(&mut self, bytes: RangeInclusive<usize>) -> Option<Range<usize>> {
+        let target = self.receive_target(bytes)?;
+        let InputState::Value(value) = &mut self.upcoming else { unreachable!("it has a target") };
+        assert!(!mem::replace(&mut value.is_lent, true), "one receive at a time");
+        Some(target)
+    }
+
+    /// Ends the loan of [`Session::lend_target`], into which `bytes` bytes were received. Feed the
     /// engine afterwards, even without further input: the value may be complete.
     ///
     /// # Panics
@@ -176,10 +180,10 @@ impl Engine {
         self.record_written(session, [request.full_key()]);
         let has_options = session.decoder.with_options_of_value().is_some();
         // In a cluster a value may belong elsewhere, so it is not received into the shard.
-        let is_here = self.router.owner(request) == self.router.core()
-            && self.storage.cluster.is_none()
-            && !self.is_backed(request);
-        let target = match is_here {
+        let owner = self.router.owner(request);
+        let is_staged = self.storage.cluster.is_none() && !self.is_backed(request);
+        let is_here = is_staged && owner == self.router.core();
+        let target = match is_staged {
             true => {
                 let key_bytes = request.key.len();
                 // Options usually set an expiry time, for which the item needs space.
@@ -201,6 +205,7 @@ impl Engine {
             sequence: session.pipeline.reserve_allowed(reply_context, Allowed::default(), order),
             consistency: reply_context.form.consistency(session.pipeline.consistency),
             ttl_since: matches!(reply_context.form, ReplyForm::Resp(_)).then_some(now),
+            owner,
             target,
             order,
             tickets: None,
@@ -264,13 +269,10 @@ impl Engine {
                 }
             };
             assert!(!value.is_lent, "the value's memory is being received into");
-            if let Target::Awaited(staging) = &mut value.target {
-                match self.make_space(staging, &value.request, now) {
-                    Ok(None) => return Some(Stop::MakingSpace),
-                    Ok(Some(staged)) => {
-                        let spans = self.storage.shard.staged_spans(&staged).collect();
-                        value.target = Target::Item(staged, spans);
-                    }
+            if let Target::Awaited(_) = value.target {
+                match self.make_space(value, now, outbox) {
+                    Ok(None) => {}
+                    Ok(stop) => return stop,
                     Err(refusal) => {
                         self.refuse_staged(session, refusal, now, out);
                         continue;
@@ -284,11 +286,17 @@ impl Engine {
             {
                 return Some(Stop::LacksMemory(value.value_bytes));
             }
-            *at += value.take(rest, &mut self.storage.shard);
+            *at += value.take(rest);
             if !value.is_complete() {
                 return Some(Stop::NeedInput);
             }
-            if value.must_wait(&self.transactions, &session.pipeline, outbox) {
+            if value.owner != self.router.core() && matches!(value.target, Target::Item(_)) {
+                if session.pipeline.replied() != value.sequence {
+                    return Some(Stop::HeldBack);
+                } else if self.awaits_owner(value, outbox) {
+                    return Some(Stop::QuantumUsed);
+                }
+            } else if value.must_wait(&self.transactions, &session.pipeline, outbox) {
                 return Some(Stop::HeldBack);
             }
             let decoder = session.decoder.with_options_of_value();
@@ -317,39 +325,77 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> Box<StreamingBody> {
         let mut value = session.take_value();
-        if matches!(value.target, Target::Buffer(_)) {
-            outbox.end_value();
-        } else if value.is_locked(&self.transactions) || self.transactions.tickets.is_amid_group() {
-            // It takes a ticket and joins the key's queue, like a value from another core.
-            let copy = Target::Buffer(self.arrived_value(&value.target).to_vec());
+        let must_queue = match value.target {
+            Target::Buffer(_) => {
+                outbox.end_value();
+                false
+            }
+            _ if value.owner == self.router.core() => {
+                value.is_locked(&self.transactions) || self.transactions.tickets.is_amid_group()
+            }
+            _ => {
+                let request = codec::decode_request(&value.request).expect(OWN);
+                self.is_backed(&request)
+                    || self.free_neighbour(value.owner, &request, outbox).is_none()
+            }
+        };
+        if must_queue {
+            // It takes a ticket and joins the key's queue, like a value from another node.
+            let copy = Target::Buffer(value.target.value().to_vec());
             mem::replace(&mut value.target, copy).abandon(&mut self.storage.shard);
         }
         value
     }
 
-    /// Allocates memory for the value of the encoded `request` in this core's shard. Returns `None` if
-    /// the turn's eviction budget runs out first.
+    /// Borrows the core of `value`. Returns whether that has to wait for a later turn.
+    fn awaits_owner(&self, value: &StreamingBody, outbox: &mut impl Outbox) -> bool {
+        self.borrow_cores([value.owner].into_iter(), true, outbox) == Loan::Later
+            && outbox.await_core(value.owner)
+    }
+
+    /// Allocates the item of `value`. Returns why that has to wait. If another core's shard cannot do it
+    /// at once, the value gets a buffer.
     fn make_space(
         &mut self,
-        staging: &mut Staging,
-        request: &[u8],
+        value: &mut StreamingBody,
         now: Instant,
-    ) -> Result<Option<Staged>, StageRefusal> {
+        outbox: &mut impl Outbox,
+    ) -> Result<Option<Stop<'static>>, StageRefusal> {
         if self.eviction_budget.is_spent() {
-            return Ok(None);
+            return Ok(Some(Stop::MakingSpace));
+        } else if self.awaits_owner(value, outbox) {
+            return Ok(Some(Stop::QuantumUsed));
         }
-        let (shard, mut used) = (&mut self.storage.shard, UndoLog::default());
-        let request = codec::decode_request(request).expect(OWN);
+        let Target::Awaited(staging) = &mut value.target else { unreachable!("it has no item") };
+        let request = codec::decode_request(&value.request).expect(OWN);
+        let is_own = value.owner == self.router.core();
+        let shard = if is_own {
+            &mut self.storage.shard
+        } else if let Some(owner) = outbox.neighbour(value.owner, true)
+            && owner.allows_shortcut()
+            && self.allows_shortcut()
+        {
+            &mut owner.storage.shard
+        } else {
+            value.target = Target::Buffer(Vec::new());
+            return Ok(None);
+        };
+        let mut used = UndoLog::default();
         // A command such as APPEND must not evict the value that it works on.
         if matches!(request.operation, Operation::Store(store) if store.mode != StoreMode::Set) {
             shard.use_key(&mut used, request.hash);
         }
         let before = shard.work();
+        shard.collect_loans();
         let made = shard.make_space(staging, self.eviction_budget.left(), now);
-        let work = shard.work().wrapping_sub(before);
+        self.eviction_budget.spend(1 + shard.work().wrapping_sub(before));
         assert!(shard.commit(&mut used, &mut { Budget::UNLIMITED }), "the budget has no limit");
-        self.eviction_budget.spend(1 + work);
-        made
+        match made {
+            Ok(Some(staged)) => value.target = Target::Item(shard.lend_staged(staged)),
+            _ if is_own => return made.map(|_| Some(Stop::MakingSpace)),
+            _ => mem::replace(&mut value.target, Target::Buffer(Vec::new())).abandon(shard),
+        }
+        Ok(None)
     }
 
     /// Rejects a store because the shard has no memory for its value.
@@ -394,7 +440,7 @@ impl Engine {
     fn store_value(
         &mut self,
         session: &mut Session,
-        arrived: Box<StreamingBody>,
+        mut arrived: Box<StreamingBody>,
         now: Instant,
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
@@ -405,10 +451,20 @@ impl Engine {
             self.commands.withdraw(malformed);
             return arrived.target.abandon(&mut self.storage.shard);
         }
-        let value = match &arrived.target {
+        let buffer;
+        let value = match mem::replace(&mut arrived.target, Target::Buffer(Vec::new())) {
             Target::Awaited(_) => unreachable!("nothing arrives before there is room for it"),
-            Target::Item(staged, _) => Body::Staged(*staged),
-            Target::Buffer(value) => Body::Bytes(value),
+            Target::Item(item) => {
+                let owner = match arrived.owner == self.router.core() {
+                    true => &mut *self,
+                    false => outbox.neighbour(arrived.owner, true).expect("it was found free"),
+                };
+                Body::Staged(owner.storage.shard.redeem_staged(item).expect("it is of this shard"))
+            }
+            Target::Buffer(value) => {
+                buffer = value;
+                Body::Bytes(&buffer)
+            }
         };
         self.hand_over(session, &arrived, value, now, out, outbox);
     }
@@ -436,7 +492,7 @@ impl Engine {
         let must_queue = arrived.order.is_serial() || self.transactions.tickets.is_amid_group();
         if owner != self.router.core() || must_queue && matches!(value, Body::Bytes(_)) {
             self.traffic.forwarded += u64::from(owner != self.router.core());
-            self.borrow_idle([owner].into_iter(), outbox);
+            self.borrow_cores([owner].into_iter(), false, outbox);
             let pipeline = &mut session.pipeline;
             if pipeline.replied() == sequence
                 && !self.is_backed(&request)
@@ -473,25 +529,6 @@ impl Engine {
             self.storage.hooks.record_awaited(sequence, &request);
         }
         self.commands.end(failure);
-    }
-
-    /// Lends the part of an item that [`Session::receive_target`] names, to be received into, and
-    /// returns its place in the shard's memory.
-    ///
-    /// Until [`Session::received`], the shard neither reads, moves nor reuses it, and the engine
-    /// panics if the session is fed, refused its value or closed. The caller must keep the engine.
-    pub fn lend_target(
-        &mut self,
-        session: &mut Session,
-        bytes: RangeInclusive<usize>,
-    ) -> Option<std::ops::Range<usize>> {
-        let Span { offset, bytes } = session.receive_target(bytes)?;
-        let InputState::Value(value) = &mut session.upcoming else {
-            unreachable!("it has a target")
-        };
-        assert!(!mem::replace(&mut value.is_lent, true), "one receive at a time");
-        let start = offset as usize;
-        Some(start..start + bytes as usize)
     }
 
     /// Ends a connection's session: frees the memory of a value that is being received.
@@ -551,7 +588,7 @@ impl StreamingBody {
 
     /// Consumes the part of `input` that belongs to the value and the end of its data block;
     /// returns its length.
-    fn take(&mut self, input: &[u8], shard: &mut Shard) -> usize {
+    fn take(&mut self, input: &[u8]) -> usize {
         let of_value = input.len().min(self.value_bytes - self.arrived);
         let (value, rest) = input.split_at(of_value);
         match &mut self.target {
@@ -564,7 +601,7 @@ impl StreamingBody {
                 }
                 buffer.extend_from_slice(value);
             }
-            Target::Item(_, spans) => write(value, self.arrived, spans, shard),
+            Target::Item(item) => item.write(self.arrived, value),
         }
         self.arrived += of_value;
         let of_trailer = rest.len().min(self.trailer_bytes - self.trailer.len());
@@ -573,32 +610,21 @@ impl StreamingBody {
     }
 }
 
-/// Copies `part`, which starts at offset `skip` of the value, into the item's `spans`.
-fn write(mut part: &[u8], mut skip: usize, spans: &[Span], shard: &mut Shard) {
-    for span in spans {
-        let bytes = span.bytes as usize;
-        if skip >= bytes {
-            skip -= bytes;
-            continue;
-        }
-        let (now, later) = part.split_at(part.len().min(bytes - skip));
-        let start = span.offset as usize + skip;
-        shard.staged_mut(start..start + now.len()).copy_from_slice(now);
-        (part, skip) = (later, 0);
-        if part.is_empty() {
-            break;
+impl Target {
+    fn value(&self) -> Value<'_> {
+        match self {
+            Target::Awaited(_) => unreachable!("nothing arrives before there is room for it"),
+            Target::Item(item) => item.value(),
+            Target::Buffer(value) => Value::Whole(value),
         }
     }
-    assert!(part.is_empty(), "an item has room for its whole value");
-}
 
-impl Target {
-    /// Frees its memory.
+    /// Frees its memory. That of another shard is freed later.
     fn abandon(self, shard: &mut Shard) {
         match self {
             Target::Awaited(mut staging) => shard.abandon(&mut staging),
-            Target::Item(staged, _) => shard.discard(staged),
-            Target::Buffer(_) => {}
+            other => drop(other),
         }
+        shard.collect_loans();
     }
 }

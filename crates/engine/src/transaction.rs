@@ -22,7 +22,7 @@
 //!
 //! All work is done in slices, one per event-loop iteration, so a long transaction delays only the
 //! requests for its keys. A short transaction on one core's keys fits in one slice and needs no
-//! locks. If its client's thread runs its cores, it is not even sent: see `execution::inline`.
+//! locks. If its client's thread runs its cores or can borrow them, it is not even sent: see `execution::inline`.
 //!
 //! Commands that depend on values, such as RENAME and EVAL, run as state machines: see `program`.
 //! `flush` handles FLUSHALL and SWAPDB, `plan` orders all such commands inside MULTI, `rollback`

@@ -61,3 +61,6 @@ pub use wait::{PATIENCE, wait_for};
 pub fn judges() -> bool {
     std::env::var("RINGLANE_FIGURES").as_deref() != Ok("shown")
 }
+
+/// Flags with which no core executes requests on another's shard, since each counts its own by prefix.
+pub const THROUGH_THE_MESH: [&str; 2] = ["--prefix-delimiter", ":"];

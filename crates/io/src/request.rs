@@ -50,7 +50,7 @@ pub enum IoRequest {
     Receive(RawFd, Token),
     /// Receives once, at most this many bytes.
     ReceiveOnce(RawFd, Token, u32),
-    /// Fills this range of the shard's memory, which the core does not touch until the completion.
+    /// Fills this range of the item that the connection receives into, which the core does not touch until the completion.
     ReceiveInto(RawFd, Token, Range<usize>),
     /// Ends a receive into buffers.
     CancelReceive(Token),

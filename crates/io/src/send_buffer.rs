@@ -144,9 +144,12 @@ impl Pinned {
         unsafe { slice::from_raw_parts(self.memory.as_ptr(), self.bytes) }
     }
 
-    /// Releases the pin, after the send or instead of it.
+    /// Releases the pin, after the send or instead of it. If it is not of this `shard`, it is sent back.
     pub fn release(mut self, shard: &mut Shard) {
         if let Hold::Token(token) = std::mem::replace(&mut self.hold, Hold::Pending) {
+            if !shard.has_issued(&token) {
+                return token.send_back();
+            }
             shard.release_pin(token);
         }
         if cfg!(debug_assertions) && !shard.is_pinned(self.item) {

@@ -8,10 +8,12 @@ use std::fmt;
 use std::ops::{Deref, DerefMut, Range};
 use std::panic::RefUnwindSafe;
 use std::ptr::NonNull;
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 
 use ringlane_types::Memory;
-use ringlane_types::request::ItemRef;
+use ringlane_types::request::{Chained, ItemRef, Span, Staged, Value};
 
 /// Keeps the bytes of a region valid until its last reference is dropped.
 pub type RegionOwner = Arc<dyn Send + Sync + RefUnwindSafe>;
@@ -92,12 +94,42 @@ impl DerefMut for Region {
 
 /// The region of a shard's items. Parts of it may be lent to a back end, so it gives access only
 /// through [`Memory`], which never borrows all of the bytes.
-pub struct LendableRegion(Region);
+pub struct LendableRegion(Region, Arc<Lender>);
+
+/// What a region shares with its loans, which may be on other threads.
+struct Lender {
+    _owner: RegionOwner,
+    /// No longer than the number of loans that were made.
+    returned: Mutex<Vec<Returned>>,
+    /// Changes only while `returned` is locked.
+    has_returned: AtomicBool,
+}
+
+/// A loan that has ended away from its shard.
+#[derive(Debug)]
+pub enum Returned {
+    /// A [`PinToken`] for this item.
+    Pin(ItemRef),
+    /// A [`StagedValue`] that will not be stored.
+    Staged(Staged),
+}
+
+const UNPOISONED: &str = "a panic ends the process";
+
+impl Lender {
+    fn receive(&self, loan: Returned) {
+        let mut returned = self.returned.lock().expect(UNPOISONED);
+        returned.push(loan);
+        self.has_returned.store(true, Relaxed);
+    }
+}
 
 impl LendableRegion {
     /// Takes over a `region`.
     pub fn new(region: Region) -> Self {
-        Self(region)
+        let _owner = Arc::clone(&region.owner);
+        let lender = Lender { _owner, returned: Mutex::default(), has_returned: false.into() };
+        Self(region, Arc::new(lender))
     }
 
     /// Gives the region back, when its shard ends.
@@ -108,13 +140,42 @@ impl LendableRegion {
     /// A token for the bytes in `range`. The caller has pinned `item`, which they belong to.
     pub fn token(&self, item: ItemRef, range: Range<usize>) -> PinToken {
         // The pointer stays valid until these very bytes are borrowed mutably.
-        PinToken { item, bytes: self[range].into(), owner: Arc::clone(&self.0.owner) }
+        PinToken { item, bytes: self[range].into(), lender: Arc::clone(&self.1) }
     }
 
     /// Whether `token` comes from this region.
     pub fn has_issued(&self, token: &PinToken) -> bool {
-        token.bytes.addr().get().wrapping_sub(self.as_ptr().addr()) < self.len()
-            && Arc::ptr_eq(&self.0.owner, &token.owner)
+        Arc::ptr_eq(&self.1, &token.lender)
+    }
+
+    /// Lends the `spans` of a staged item for writing.
+    ///
+    /// # Safety
+    /// Nothing else accesses the spans until the loan is [redeemed](Self::redeem) or [`Returned`].
+    pub unsafe fn lend_staged(&self, staged: Staged, spans: Vec<Span>) -> StagedValue {
+        let memory = Memory::cast(self.0.bytes);
+        StagedValue { staged: Some(staged), spans, memory, lender: Arc::clone(&self.1) }
+    }
+
+    /// Ends the loan of a staged item.
+    ///
+    /// # Errors
+    /// The loan, if it comes from another region.
+    pub fn redeem(&self, mut value: StagedValue) -> Result<Staged, StagedValue> {
+        value.staged.take_if(|_| Arc::ptr_eq(&self.1, &value.lender)).ok_or(value)
+    }
+
+    /// Whether [`LendableRegion::take_returned`] would probably find a loan.
+    #[inline]
+    pub fn has_returned(&self) -> bool {
+        self.1.has_returned.load(Relaxed)
+    }
+
+    /// Takes one of the loans that have ended elsewhere.
+    pub fn take_returned(&self) -> Option<Returned> {
+        let mut returned = self.1.returned.lock().expect(UNPOISONED);
+        self.1.has_returned.store(returned.len() > 1, Relaxed);
+        returned.pop()
     }
 }
 
@@ -141,7 +202,7 @@ impl DerefMut for LendableRegion {
 pub struct PinToken {
     item: ItemRef,
     bytes: NonNull<[u8]>,
-    owner: RegionOwner,
+    lender: Arc<Lender>,
 }
 
 impl PinToken {
@@ -153,6 +214,83 @@ impl PinToken {
     /// The pinned bytes.
     pub fn bytes(&self) -> NonNull<[u8]> {
         self.bytes
+    }
+
+    /// Ends the pin without its shard at hand. The shard learns of it later.
+    pub fn send_back(self) {
+        self.lender.receive(Returned::Pin(self.item));
+    }
+}
+
+/// The sole access to the value of a staged item, on any thread. The shard frees the item once this is dropped.
+pub struct StagedValue {
+    /// `None` once it is redeemed.
+    staged: Option<Staged>,
+    spans: Vec<Span>,
+    memory: NonNull<Memory>,
+    lender: Arc<Lender>,
+}
+
+// SAFETY: it has exclusive access to its spans, as a `&mut [u8]` does, and accesses no other bytes.
+unsafe impl Send for StagedValue {}
+
+impl StagedValue {
+    /// The places of the value's bytes in the shard's memory, in order.
+    pub fn spans(&self) -> &[Span] {
+        &self.spans
+    }
+
+    /// The places of the value's bytes from byte `skip` on.
+    pub fn ranges_from(&self, mut skip: usize) -> impl Iterator<Item = Range<usize>> {
+        self.spans.iter().filter_map(move |span| {
+            let skipped = skip.min(span.bytes as usize);
+            skip -= skipped;
+            Some(span.range().start + skipped..span.range().end).filter(|it| !it.is_empty())
+        })
+    }
+
+    /// The value, of which the bytes that were never written are arbitrary.
+    pub fn value(&self) -> Value<'_> {
+        // SAFETY: `lender` keeps the bytes valid, and the reference allows others to use them.
+        Value::Chained(Chained { memory: unsafe { self.memory.as_ref() }, spans: &self.spans })
+    }
+
+    /// The bytes at `range` of the shard's memory.
+    ///
+    /// # Panics
+    /// If they are not within one span.
+    pub fn part_mut(&mut self, range: Range<usize>) -> &mut [u8] {
+        let contains = |it: Range<usize>| it.start <= range.start && range.end <= it.end;
+        let is_own = self.spans.iter().any(|span| contains(span.range()));
+        assert!(is_own, "bytes {range:?} are not a part of the staged value");
+        // SAFETY: `lender` keeps the bytes valid. Indexing borrows only the range, which is this loan's alone.
+        unsafe { &mut self.memory.as_mut()[range] }
+    }
+
+    /// Writes `bytes` to the value, from its byte `at` on.
+    ///
+    /// # Panics
+    /// If they reach beyond the value.
+    pub fn write(&mut self, mut at: usize, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let range = self.ranges_from(at).next().expect("an item has room for its whole value");
+            let (part, rest) = bytes.split_at(bytes.len().min(range.len()));
+            self.part_mut(range)[..part.len()].copy_from_slice(part);
+            at += part.len();
+            bytes = rest;
+        }
+    }
+}
+
+impl Drop for StagedValue {
+    fn drop(&mut self) {
+        self.staged.into_iter().for_each(|staged| self.lender.receive(Returned::Staged(staged)));
+    }
+}
+
+impl fmt::Debug for StagedValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "StagedValue({:?})", self.staged)
     }
 }
 

@@ -255,8 +255,9 @@ impl Pipeline {
         (2 * self.reply_bytes as usize).min(bytes_max).max(REPLY_LIMIT_BYTES_MIN)
     }
 
+    /// Includes a reply from another core in the estimate of [`Pipeline::usual_reply_limit`].
     #[inline]
-    fn record_reply(&mut self, bytes: usize) {
+    pub fn record_reply(&mut self, bytes: usize) {
         let lowered = self.reply_bytes - self.reply_bytes.div_ceil(REPLY_BYTES_DECAY);
         self.reply_bytes = lowered.max(bytes.min(u32::MAX as usize) as u32);
     }

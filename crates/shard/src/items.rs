@@ -35,6 +35,7 @@ mod index_size;
 mod invariants;
 pub(crate) mod inventory;
 pub(crate) mod linking;
+mod loans;
 mod persistence;
 mod pinning;
 mod recovery;
@@ -83,6 +84,8 @@ pub(crate) struct Items {
     /// A command is working on a collection, whose blocks must not be taken from it.
     is_working: bool,
     staged_bytes: u64,
+    /// The staged items whose values are lent.
+    lent_staged: std::collections::BTreeSet<ItemRef>,
     /// An item removed by the last request, whose response may still refer to it.
     deferred_free: Option<ItemRef>,
     /// Work done: items evicted, chunks emptied, and a charge for long values; wraps.
@@ -120,6 +123,7 @@ impl Items {
             guard: ItemRef(0),
             is_working: false,
             staged_bytes: 0,
+            lent_staged: Default::default(),
             deferred_free: None,
             work: 0,
             hash_secret: Box::new(hash_secret),

@@ -69,7 +69,7 @@ pub use replaying::NotApplied;
 pub use ringlane_collections::Thresholds;
 pub use ringlane_memory::config::{Eviction, LfuConfig, ShardConfig};
 pub use ringlane_memory::pool::PagePool;
-pub use ringlane_memory::region::{PinToken, Region, RegionOwner};
+pub use ringlane_memory::region::{PinToken, Region, RegionOwner, StagedValue};
 pub use stats::{ClassStats, Gauges, ScanCursor};
 pub use undo::UndoLog;
 pub use versions::records::{LiveRecord, StoredRecord};

@@ -68,6 +68,7 @@ impl Shard {
     /// Does some background work, touching about `budget` items at most. Returns whether more could
     /// be done now.
     pub fn maintain(&mut self, now: Instant, budget: u32) -> bool {
+        self.collect_loans();
         let has_more = self.work_off(now, budget) | self.advance_backlogs(now);
         if !self.items.is_persistent() {
             return has_more;

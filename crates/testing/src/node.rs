@@ -248,11 +248,10 @@ impl TestNode {
     pub fn arrive(&mut self, mut piece: &[u8], direct_bytes: usize) {
         while !piece.is_empty()
             && self.pending.is_empty()
-            && let Some(target) =
-                self.engines[0].lend_target(&mut self.session, 1..=direct_bytes.max(1))
+            && let Some(target) = self.session.lend_target(1..=direct_bytes.max(1))
         {
             let bytes = target.len().min(piece.len());
-            self.engines[0].shard_mut().staged_mut(target)[..bytes]
+            self.session.item_mut().expect("it has a target").part_mut(target)[..bytes]
                 .copy_from_slice(&piece[..bytes]);
             piece = &piece[bytes..];
             self.session.received(bytes);

@@ -22,13 +22,12 @@ impl Worker {
                     net.receive_once(socket, token, bytes)
                 },
                 IoRequest::ReceiveInto(socket, token, range) => {
-                    let engine = self.group.core_mut(token.core()).engine_mut();
-                    let target = engine.shard_mut().staged_mut(range);
-                    // SAFETY: the engine has lent this range: until the core has handled the
-                    // completion, its shard neither reads, moves nor reuses it, which the engine
-                    // asserts. The core leaves this thread only after the completion, and the worker
-                    // drops the ring, which waits for the kernel, before the engine. The socket
-                    // stays open as for a receive.
+                    let target = self.group.core_mut(token.core()).receive_target(token, range);
+                    // SAFETY: the session has lent this range: until the core has handled the
+                    // completion, nothing reads, moves or reuses it, which the engine asserts. The
+                    // core leaves this thread only after the completion, and the worker drops the
+                    // ring, which waits for the kernel, before the session. The socket stays open
+                    // as for a receive.
                     unsafe { net.recv_into(socket, token, target) }
                 }
                 IoRequest::CancelReceive(token) => net.cancel_receive(token),

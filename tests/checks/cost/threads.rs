@@ -2,7 +2,7 @@
 //! shards that the command touches, but not on the number of threads.
 //!
 //! One client sends one command or transaction at a time, so nothing is shared within a batch, and
-//! every turn of a thread stands for a wake-up.
+//! every turn of a thread stands for a wake-up. No shard is lent, since that takes neither a message nor a wake-up.
 
 use ringlane_harness::{has_tool, require};
 use ringlane_simulation::{Connection, Shape, Simulation};
@@ -63,7 +63,7 @@ struct Node {
 
 impl Node {
     fn new(threads: usize) -> Self {
-        let shape = Shape { turn_chance: 1.0, ..Shape::new(1, threads) };
+        let shape = Shape { turn_chance: 1.0, lending_chance: 0.0, ..Shape::new(1, threads) };
         let mut simulation = Simulation::form(1, shape, None).unwrap();
         let client = Connection::open(&mut simulation, 0, 0).expect("the node runs");
         Self { simulation, client }

@@ -61,7 +61,13 @@ fn threshold_and_length_change_while_the_node_runs() {
 
 #[test]
 fn a_call_for_another_core_waits_for_its_answer() {
-    let node = Node::start_with(&["--slowlog-log-slower-than", "0", "--consolidate", "off"]);
+    let node = Node::start_with(
+        &[
+            &["--slowlog-log-slower-than", "0", "--consolidate", "off"],
+            &ringlane_harness::THROUGH_THE_MESH[..],
+        ]
+        .concat(),
+    );
     let mut client = node.server.connect();
     (0..60).for_each(|number| assert_eq!(client.fetch(&format!("k{number}")), None));
     let entries = entries_of(&node, "get");

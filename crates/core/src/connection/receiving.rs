@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 
 use super::Input;
 use super::{Connection, Life, List, Receive};
-use ringlane_engine::Engine;
 use ringlane_io::{IoQueue, IoRequest};
 use ringlane_protocol::Decoder;
 
@@ -74,7 +73,7 @@ impl Connection {
 
     /// Starts the next receive: the rest of a long value into its item, or anything
     /// into provided buffers, or none while too much input waits.
-    pub(crate) fn arm(&mut self, io: &mut IoQueue, engine: &mut Engine, pending_bytes_max: usize) {
+    pub(crate) fn arm(&mut self, io: &mut IoQueue, pending_bytes_max: usize) {
         let must_wait = self.receive == Receive::IntoItem || self.lists.contains(List::Paced);
         if must_wait || self.life != Life::Open || self.is_remote() {
             return;
@@ -96,7 +95,7 @@ impl Connection {
                 io.push_back(IoRequest::CancelReceive(self.token));
             }
         } else if fills {
-            let target = engine.lend_target(&mut self.session, FILLED_BYTES);
+            let target = self.session.lend_target(FILLED_BYTES);
             let target = target.expect("a value is arriving");
             self.receive.arm_into_item();
             self.bulk = BULK_TURNS;

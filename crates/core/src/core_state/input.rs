@@ -249,7 +249,7 @@ impl CoreState {
         }
         let (token, core) = (connection.token, self.engine.config().core);
         let Connection { session, out, charge, .. } = connection;
-        assert_item_free(&self.engine, session);
+        assert_item_free(session);
         let quantum = session.quantum;
         let stopwatch = self.request_timer.stopwatch();
         let node = self.view.node();

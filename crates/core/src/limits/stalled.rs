@@ -77,6 +77,10 @@ impl SlowClientTracker {
             return self.reset();
         }
         let lacks_pins = is_wanted && cx.engine.shard().pin_shortage() > 0;
+        if has_waiters && !lacks_pins {
+            // Other cores' connections release their pins without notice.
+            cx.clients.memory().record_freed();
+        }
         let mut stalled = self.look_for_stalled(cx.clients, cx.now, lacks_pins);
         // Exempt connections are closed first, since all others wait for them.
         let privileged = cx.clients.memory().privileged();

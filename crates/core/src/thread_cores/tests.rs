@@ -99,8 +99,8 @@ impl MemoryNode {
         let (thread_cores, back_end) = &mut self.threads[thread];
         self.inboxes.take(thread).into_iter().for_each(|(_, core)| thread_cores.add(core));
         let fill = |token: Token, at: usize, bytes: &[u8]| {
-            let shard = thread_cores.core_mut(token.core()).engine_mut().shard_mut();
-            shard.staged_mut(at..at + bytes.len()).copy_from_slice(bytes);
+            let core = thread_cores.core_mut(token.core());
+            core.receive_target(token, at..at + bytes.len()).copy_from_slice(bytes);
         };
         let completions = back_end.reap(fill);
         thread_cores.gather(Duration::ZERO);

@@ -5,14 +5,14 @@
 //! name. That command gets a copy of the value and, since its reply may be long, waits like a read
 //! until the connection can buffer the reply.
 
-use super::{OWN, StreamingBody, Target};
+use super::{OWN, StreamingBody};
 use crate::{BoundedOutput, Engine, Outbox, Session};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::ValueOptions;
 use ringlane_types::call::{Arguments, Call};
 use ringlane_types::codec;
 use ringlane_types::data::EncodedResp;
-use ringlane_types::request::{Chained, Operation, Request, Response, Value};
+use ringlane_types::request::{Operation, Request, Response};
 use ringlane_types::time::Instant;
 
 impl Engine {
@@ -40,8 +40,7 @@ impl Engine {
                 return self.store_value(session, arrived, now, out, outbox);
             }
             Ok(Operation::Call(call)) => {
-                let list =
-                    ValueOptions::with_value(call.arguments, self.arrived_value(&arrived.target));
+                let list = ValueOptions::with_value(call.arguments, arrived.target.value());
                 let operation = Operation::Call(Call { arguments: Arguments(&list), ..call });
                 let request = Request { operation, ..request };
                 self.traffic.taken += 1;
@@ -56,15 +55,5 @@ impl Engine {
             session.pipeline.complete(arrived.sequence, Completion::Response(&response), now, out);
         self.commands.end(failure);
         arrived.target.abandon(&mut self.storage.shard);
-    }
-
-    pub(super) fn arrived_value<'s>(&'s self, target: &'s Target) -> Value<'s> {
-        match target {
-            Target::Awaited(_) => unreachable!("nothing arrives before there is room for it"),
-            Target::Item(_, spans) => {
-                Value::Chained(Chained { memory: self.storage.shard.memory(), spans })
-            }
-            Target::Buffer(value) => Value::Whole(value),
-        }
     }
 }

@@ -88,7 +88,9 @@ fn a_value_with_a_ttl_behind_it_is_received_into_its_item() {
     let mut node = TestNode::new(settings());
     let input = command("SET K B EX 100", 0);
     node.arrive(&input[..100], 1);
-    let [span] = *node.session.item_spans() else { panic!("it has no item of one piece") };
+    let [span] = *node.session.item_mut().expect("it has an item").spans() else {
+        panic!("it has several pieces")
+    };
     node.talk(&input[100..], &[], &[5000]);
     let shard = node.engines[0].shard_mut();
     let place = shard.memory()[span.range()].as_ptr_range();

@@ -71,7 +71,9 @@ impl Items {
 
     pub(crate) fn staged_mut(&mut self, range: Range<usize>) -> &mut [u8] {
         let is_staged = |owner| {
-            item::kind(self.slab.memory(), owner) == item::Kind::Staged && !self.is_pinned(owner)
+            item::kind(self.slab.memory(), owner) == item::Kind::Staged
+                && !self.is_pinned(owner)
+                && !self.lent_staged.contains(&owner)
         };
         let is_writable = range.is_empty() || self.owner_of(&range).is_some_and(is_staged);
         assert!(is_writable, "bytes {range:?} are not a part of a staged value");
@@ -103,6 +105,7 @@ impl Items {
     /// Releases the holds of a staged item and returns its layout and chain record.
     pub(crate) fn unstage(&mut self, staged: &Staged) -> (Shape, u32) {
         let (shape, chain) = self.staged_shape(staged);
+        assert!(!self.lent_staged.contains(&staged.item), "a lent value is redeemed first");
         self.unhold(staged.item, chain);
         self.staged_bytes -= staged.value_bytes as u64;
         (shape, chain)

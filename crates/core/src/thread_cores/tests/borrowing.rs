@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use super::{MemoryNode, check_log_of_pipelines};
 use ringlane_config::JournalConfig;
 use ringlane_io::CoreSet;
+use ringlane_shard::Shard;
 
 const SCRIPT: &str = r#""return(redis.call('incr',KEYS[1])+redis.call('incr',KEYS[2]))""#;
 
@@ -147,4 +148,51 @@ fn the_log_is_never_whole_between_a_borrowed_shard_and_another() {
     let ([one, other], client) = (node.keys(), node.connect(0));
     let talk = |node: &mut MemoryNode, request: &str| node.talk_alone(&client, request);
     check_log_of_pipelines(&mut node, [&one, &other], talk);
+}
+
+/// The shard of `core`, which has a thread of its own.
+fn shard(node: &MemoryNode, core: usize) -> &Shard {
+    node.threads[core].0.core(core).expect("it is at home").engine().shard()
+}
+
+#[test]
+fn a_long_value_of_another_thread_is_received_into_its_item_and_sent_from_it() {
+    let mut node = MemoryNode::start(2);
+    let ([_, key], client) = (node.keys(), node.connect(0));
+    let value = "0123456789".repeat(10_000);
+    let request = format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n$100000\r\n{value}\r\n", key.len());
+    let (begin, end) = request.split_at(1000);
+    node.talk_alone(&client, begin);
+    assert_eq!(shard(&node, 1).gauges().staged_bytes, 100_000);
+    node.net.write(&client, end.as_bytes());
+    (0..30).for_each(|_| node.borrowing_turn(0));
+    assert_eq!(node.read(&client), "+OK\r\n");
+
+    let room = shard(&node, 1).foreign_pin_bytes_max();
+    node.net.write(&client, format!("GET {key}\r\nDEL {key}\r\n").as_bytes());
+    (0..2).for_each(|_| node.borrowing_turn(0));
+    assert_eq!(shard(&node, 1).foreign_pin_bytes_max(), room - 100_000);
+    assert_eq!(node.talk(&client, ""), format!("$100000\r\n{value}\r\n:1\r\n"));
+
+    node.talk_alone(&client, begin);
+    drop(client);
+    node.run(5);
+    let other = node.connect(1);
+    node.talk(&other, "PING\r\n");
+    assert_eq!(shard(&node, 1).gauges().staged_bytes, 0);
+    assert_eq!(shard(&node, 1).foreign_pin_bytes_max(), room);
+}
+
+#[test]
+fn a_script_on_a_borrowed_core_keeps_its_interpreter_while_the_threads_merge() {
+    let mut node = MemoryNode::start(2);
+    let ([_, key], client) = (node.keys(), node.connect(0));
+    let script = r#""for i=1,1e6 do end return redis.call('incr',KEYS[1])""#;
+    node.talk_alone(&client, "PING\r\n");
+    node.net.write(&client, format!("EVAL {script} 1 {key}\r\n").as_bytes());
+    node.turn(0);
+    node.node.set_thread_count(1);
+    node.borrowing_turn(0);
+    let runs = |core: usize| node.threads[core].0.core(core).unwrap().engine().has_running_script();
+    assert_eq!([runs(0), runs(1)], [true, false]);
 }

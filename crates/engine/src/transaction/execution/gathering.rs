@@ -103,14 +103,10 @@ impl Engine {
         }
         let cores = self.cores_of(session, step, context, outbox)?;
         let numbers = || cores.iter().map(|(core, _)| *core);
-        let lacking = numbers().filter(|core| *core != self.router.core()).find_map(|core| {
-            let loan = self.allows_shortcut().then(|| outbox.borrow(core, true));
-            Some(loan).filter(|loan| *loan != Some(Loan::AtHand))
-        });
-        let wait = match lacking {
-            Some(Some(Loan::Later)) if session.wait == Wait::NONE => Wait::FOR_LOAN,
-            Some(Some(Loan::Later)) => session.wait,
-            None if self.admit_inline(&cores, outbox) == Err(Obstacle::Busy) => {
+        let wait = match self.borrow_cores(numbers(), true, outbox) {
+            Loan::Later if session.wait == Wait::NONE => Wait::FOR_LOAN,
+            Loan::Later => session.wait,
+            Loan::AtHand if self.admit_inline(&cores, outbox) == Err(Obstacle::Busy) => {
                 self.patience.extend(session.wait, context.now)
             }
             _ => return None,
@@ -157,7 +153,7 @@ impl Engine {
                 // A group takes no lock, and leaves busy threads to work in parallel.
                 let asked = MultiKey { command, arguments, count };
                 if self.may_send_group(asked, &session.pipeline, outbox) {
-                    self.borrow_idle(all, outbox);
+                    self.borrow_cores(all, false, outbox);
                     return None;
                 }
                 Some(cores)
