@@ -32,7 +32,7 @@ impl Sequence {
     /// Removes and frees a block.
     pub(crate) fn free_block(&mut self, place: Place, memory: &mut impl Memory) {
         let before = self.blocks().previous(place);
-        memory.free(self.blocks_mut().remove(place).id);
+        memory.free(self.blocks_to_rearrange().remove(place).id);
         let first = (!self.is_packed()).then(Place::default);
         if let Some(behind) = before.map_or(first, |before| self.blocks().next(before)) {
             self.label(behind, memory);

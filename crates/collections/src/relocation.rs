@@ -39,7 +39,7 @@ impl Collection {
     pub fn relocate(&mut self, from: LocatedBlock, to: BlockId) -> Option<BlockId> {
         let sequence = if from.is_scores { &mut self.scores } else { &mut self.elements };
         assert_eq!(sequence.blocks().get(from.place).id, from.id, "the position is current");
-        sequence.blocks_mut().update(from.place, |block| block.id = to);
+        sequence.blocks_to_rearrange().update(from.place, |block| block.id = to);
         let next = sequence.blocks().next(from.place).filter(|_| !sequence.layout().is_hashed());
         next.map(|place| sequence.blocks().get(place).id)
     }

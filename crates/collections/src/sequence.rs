@@ -23,6 +23,7 @@ pub(crate) mod narrow_scores;
 mod sharing;
 #[cfg(test)]
 mod tests;
+mod text_search;
 
 pub(crate) use insertion_order::Growth;
 pub(crate) use integers::{are_integers, visit_integers};
@@ -68,6 +69,8 @@ pub(crate) struct Sequence {
     /// No score in the blocks is higher. Known once an element has been appended, so that scores which
     /// keep growing, such as times, need no search.
     score_max: Option<f64>,
+    /// Whether the blocks are known to hold only members that allow a [`text_search`].
+    is_text: bool,
 }
 
 /// The lower bits of a hash, which a scan's position leaves out.
@@ -102,6 +105,7 @@ impl Sequence {
             is_timed: false,
             is_replicated: true,
             score_max: None,
+            is_text: false,
         }
     }
 
@@ -185,6 +189,12 @@ impl Sequence {
     }
 
     pub(crate) fn blocks_mut(&mut self) -> &mut Blocks {
+        self.is_text = false;
+        self.blocks_to_rearrange()
+    }
+
+    /// The blocks, for a change that adds no element.
+    pub(crate) fn blocks_to_rearrange(&mut self) -> &mut Blocks {
         self.score_max = None;
         &mut self.blocks
     }
@@ -466,6 +476,8 @@ impl Sequence {
         let order = if bytes.is_empty() { 0 } else { self.layout.order(bytes) };
         let (count, bytes) = (self.packed_count as u32, bytes.len() as u32);
         self.blocks_mut().begin(Block { id, count, bytes, order });
+        self.is_text =
+            self.layout == Layout::Member && self.packed_elements().all(text_search::is_text);
         self.label(Place::default(), memory);
         self.packed = Vec::new();
         self.narrow = Vec::new();
@@ -518,6 +530,7 @@ impl Sequence {
         if self.is_packed() {
             self.spread(memory)?;
         }
+        self.is_text = self.is_text && text_search::is_text(element);
         let hash = hash(text(element), seed);
         let mut place = self.hashed_place(hash);
         while !self.has_capacity(place, element.len(), memory) {
@@ -535,6 +548,10 @@ impl Sequence {
     pub(crate) fn find(&self, name: &[u8], seed: u64, memory: &impl Memory) -> Option<Found> {
         let place =
             if self.is_packed() { Place::default() } else { self.hashed_place(hash(name, seed)) };
+        if let Some(found) = self.find_text(place, name, memory) {
+            return found
+                .map(|it| Found { cursor: Cursor { place, at: it.start }, bytes: it.len() });
+        }
         let bytes = self.elements(place, memory);
         if !self.is_packed() {
             memory.prefetch(bytes);
