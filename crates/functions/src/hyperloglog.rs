@@ -39,6 +39,8 @@ const SPARSE_BYTES_MAX: usize = 3000;
 const SPARSE_RANK_MAX: u8 = 32;
 /// The flag in the header's last byte that marks the cached count as stale.
 const OUTDATED: u8 = 0x80;
+/// The header of a sparse value without a count.
+const SPARSE_HEADER: &[u8; HEADER_BYTES] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80";
 
 const NOT_ONE: Refusal = "WRONGTYPE Key is not a valid HyperLogLog string value.";
 const CORRUPT: Refusal = "INVALIDOBJ Corrupted HLL object detected";
@@ -94,10 +96,13 @@ pub(super) fn add(
     match &value {
         Some(value) if is_dense(value)? => return Ok(add_to_dense(elements, value, new, reply)),
         Some(_) if elements.0.is_empty() => {}
-        // Most elements raise no register, which shows without unpacking the value.
-        Some(value) if is_counted(elements, value)? => {
-            reply.integer(0);
-            return Ok(Change::Nothing);
+        Some(value) if add_single(elements, value, new)? => {
+            reply.integer((!new.is_empty()).into());
+            return match new.len() {
+                0 => Ok(Change::Nothing),
+                bytes if bytes > context.value_bytes_max => Err(TOO_LONG),
+                _ => Ok(kept(item, context)),
+            };
         }
         Some(value) => visit(value, |register| set.push(register))?,
         None => {}
@@ -121,19 +126,38 @@ pub(super) fn add(
     if new.len() > context.value_bytes_max { Err(TOO_LONG) } else { Ok(kept(item, context)) }
 }
 
-/// Whether `elements` are a single one that raises no register of a sparse value.
-fn is_counted(mut elements: Arguments<'_>, value: &[u8]) -> Result<bool, Refusal> {
+/// Adds a single element to a sparse value without unpacking it, and writes a changed value to `new`. Returns
+/// false unless the element raises no register, or only divides a run of zeros.
+fn add_single(
+    mut elements: Arguments<'_>,
+    value: &[u8],
+    new: &mut Vec<u8>,
+) -> Result<bool, Refusal> {
     let (Some(element), None) = (elements.next(), elements.next()) else { return Ok(false) };
-    let ((wanted, rank), mut end) = (register_of(element), 0);
-    let mut codes = value[HEADER_BYTES..].iter().copied();
+    let (wanted, rank) = register_of(element);
+    let (mut codes, mut start) = (value[HEADER_BYTES..].iter().copied(), 0);
     // As in Redis, the value is read only up to the register.
-    while let Some((held, length)) = next_run(&mut codes)? {
-        end += length;
-        if wanted < end {
-            return Ok(held >= rank && end <= REGISTERS);
+    let (at, held, end) = loop {
+        let at = value.len() - codes.len();
+        let Some((held, length)) = next_run(&mut codes)? else { return Ok(false) };
+        if wanted < start + length {
+            break (at, held, start + length);
         }
+        start += length;
+    };
+    // At either end of its run, the register might have to join a neighbour.
+    let divides = held == 0 && start < wanted && wanted + 1 < end && rank <= SPARSE_RANK_MAX;
+    if end > REGISTERS || !divides || value.len() + 3 > SPARSE_BYTES_MAX {
+        return Ok(held >= rank && end <= REGISTERS);
     }
-    Ok(false)
+    new.reserve(value.len() + 3);
+    new.extend_from_slice(SPARSE_HEADER);
+    new.extend_from_slice(&value[HEADER_BYTES..at]);
+    write_zeros(wanted - start, new);
+    new.push(0x80 | (rank - 1) << 2);
+    write_zeros(end - wanted - 1, new);
+    new.extend_from_slice(&value[value.len() - codes.len()..]);
+    Ok(true)
 }
 
 /// PFADD on a dense value. Overwrites only the range from the first to the last changed byte.
@@ -196,10 +220,10 @@ pub(super) fn count(
     Ok(Change::Nothing)
 }
 
-/// How many registers have each value.
+/// How many registers of a sparse value have each value.
 fn histogram(value: &[u8]) -> Result<[u32; 64], Refusal> {
     let mut histogram = [0; 64];
-    visit(value, |(_, rank)| histogram[rank as usize] += 1)?;
+    visit_runs(value, |run, rank| histogram[rank as usize % 64] += run.len() as u32)?;
     histogram[0] = REGISTERS as u32 - histogram.iter().sum::<u32>();
     Ok(histogram)
 }
@@ -274,8 +298,7 @@ fn visit_runs(value: &[u8], mut visit: impl FnMut(Range<usize>, u8)) -> Result<(
 
 /// Encodes these ascending registers: as a sparse value if that is possible and short.
 fn write(set: &[Register], value: &mut Vec<u8>) {
-    value.extend_from_slice(b"HYLL\x01\0\0\0\0\0\0\0\0\0\0");
-    value.push(OUTDATED);
+    value.extend_from_slice(SPARSE_HEADER);
     let mut next = 0;
     for &(index, rank) in set {
         if rank > SPARSE_RANK_MAX || value.len() > SPARSE_BYTES_MAX {
