@@ -25,6 +25,7 @@ mod group_read;
 mod lookups;
 mod members;
 mod moving;
+mod name;
 mod options;
 mod pfmerge;
 mod ranges;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::mem;
 
+use crate::name::Name;
 use crate::reader::Element;
 use crate::requester::{BATCH, BATCH_BYTES, Requester, Step, Stop};
 use ringlane_collections::{score_order, written_score};
@@ -58,9 +59,9 @@ pub(crate) enum Shown {
 /// Members with their scores.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    by_name: BTreeMap<Vec<u8>, f64>,
+    by_name: BTreeMap<Name, f64>,
     /// The members that have been sorted by score for the reply.
-    by_score: BTreeMap<(u64, Vec<u8>), f64>,
+    by_score: BTreeMap<(u64, Name), f64>,
     /// The total length of the members' names.
     name_bytes: usize,
     reply: Vec<u8>,
@@ -98,7 +99,7 @@ impl Members {
 
     /// Removes a batch of members: from `by_name`, or from `by_score` once that is empty.
     pub(crate) fn take(&mut self) -> Vec<Element> {
-        let (mut batch, before) = (Vec::new(), self.name_bytes);
+        let (mut batch, before) = (Vec::with_capacity(self.count().min(BATCH)), self.name_bytes);
         let are_ranked = self.by_name.is_empty();
         while batch.len() < BATCH && before - self.name_bytes < BATCH_BYTES {
             let next = match are_ranked {
@@ -123,7 +124,7 @@ impl Members {
         }
         let are_ranked = shown != Shown::Set && !self.by_name.is_empty();
         let batch = self.take();
-        requester.work += batch.len();
+        requester.work += batch.len().div_ceil(2);
         let mut reply = DataWriter(&mut self.reply);
         for Element { name, score } in batch {
             if are_ranked {

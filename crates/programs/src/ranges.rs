@@ -106,7 +106,7 @@ impl Work for RangeStore {
                 let words: [&[u8]; 5] = [from, to, b"LIMIT", b"0", b"1"];
                 let data = requester.call(&self.source, range, &words)?.data()?;
                 let first = elements(&mut EncodedResp(&data), 1)?.pop().ok_or(Stop::StartOver)?;
-                self.due = Due::Rank(count, first.name);
+                self.due = Due::Rank(count, first.name.into());
             }
             (&Due::Rank(count, ref name), _) => {
                 let data = requester.call(&self.source, KeyCommand::ZRank, &[name])?.data()?;

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use crate::name::Name;
 use crate::requester::{BATCH, BATCH_BYTES, MALFORMED, Reply, Requester, Step, Stop};
 use ringlane_collections::read_score;
 use ringlane_types::ValueType;
@@ -14,7 +15,7 @@ use ringlane_types::request::ReplyLimit;
 /// An element of a list, set or sorted set. The score is 1 unless it is from a sorted set.
 #[derive(Clone, Debug)]
 pub(crate) struct Element {
-    pub(crate) name: Vec<u8>,
+    pub(crate) name: Name,
     pub(crate) score: f64,
 }
 
@@ -170,16 +171,17 @@ impl Reader {
 /// Parses up to `count` elements from a reply, each with its score if it has one.
 pub(crate) fn elements(items: &mut EncodedResp<'_>, count: usize) -> Step<Vec<Element>> {
     let mut elements: Vec<Element> = Vec::new();
-    while let Some(item) = { *items }.next() {
+    let mut rest = *items;
+    while let Some(item) = rest.next() {
         match item {
             DataItem::Bytes(_) if elements.len() == count => break,
-            DataItem::Bytes(name) => elements.push(Element { name: name.to_vec(), score: 1.0 }),
+            DataItem::Bytes(name) => elements.push(Element { name: name.into(), score: 1.0 }),
             DataItem::Double(text) => {
                 elements.last_mut().ok_or(MALFORMED)?.score = read_score(text).ok_or(MALFORMED)?;
             }
             _ => {}
         }
-        items.next();
+        *items = rest;
     }
     Ok(elements)
 }
@@ -201,5 +203,6 @@ pub(crate) fn scores(
         _ => None,
     };
     let scores: Vec<_> = EncodedResp(&reply?.data()?).skip(1).map(score).collect();
+    requester.work += batch.len() / 4;
     if scores.len() == batch.len() { Ok(scores) } else { Err(MALFORMED) }
 }

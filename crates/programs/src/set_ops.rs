@@ -225,7 +225,7 @@ impl Algebra {
             *count = (*count + batch.len()).min(*most);
             return Ok(if count == most { Due::Deliver } else { Due::Read });
         }
-        requester.work += batch.len();
+        requester.work += batch.len().div_ceil(2);
         batch.into_iter().for_each(|element| self.members.add(element, self.aggregate));
         if let Use::Replied(_) = self.purpose {
             return self.members.check_capacity(requester).map(|()| Due::Read);

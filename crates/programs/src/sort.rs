@@ -133,7 +133,8 @@ impl Sort {
     }
 
     fn read_on(&mut self, requester: &mut Requester) -> Step {
-        self.read = self.reader.read(requester)?.into_iter().map(|element| element.name).collect();
+        self.read =
+            self.reader.read(requester)?.into_iter().map(|element| element.name.into()).collect();
         Ok(())
     }
 
@@ -204,8 +205,9 @@ impl Sort {
         }
         let values = self.lookups.take(requester)?.into_iter();
         if self.target.is_some() {
-            self.values =
-                values.map(|it| Element { name: it.unwrap_or_default(), score: 0.0 }).collect();
+            self.values = values
+                .map(|it| Element { name: it.unwrap_or_default().into(), score: 0.0 })
+                .collect();
             return Ok(Due::Deliver);
         }
         let mut reply = DataWriter(&mut self.reply);

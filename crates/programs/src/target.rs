@@ -4,8 +4,6 @@
 //! batches are collected under a [staging key](ProgramCall::staging), in item memory, and copied at
 //! the end. An incomplete result is removed.
 
-use std::mem;
-
 use crate::reader::{self, Element, Reader, counter};
 use crate::requester::{Requester, Step, Stop};
 use ringlane_collections::written_score;
@@ -117,6 +115,7 @@ impl Target {
         let added = reply?.count()?;
         self.count += if function == KeyCommand::RPush { batch.len() } else { added };
         self.batches += 1;
+        requester.work += batch.len() / 4;
         Ok(())
     }
 
@@ -169,7 +168,7 @@ impl Copying {
     pub(crate) fn copy(&mut self, requester: &mut Requester) -> Step<bool> {
         if !self.batch.is_empty() {
             self.target.add(requester, &self.batch, self.reader.is_done())?;
-            requester.work += mem::take(&mut self.batch).len() / 4;
+            self.batch.clear();
         } else if self.reader.is_done() {
             return Ok(false);
         } else {
