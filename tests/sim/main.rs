@@ -28,6 +28,7 @@ mod network;
 mod node;
 mod nodes;
 mod options;
+mod shelf;
 mod slices;
 mod store;
 mod timeline;

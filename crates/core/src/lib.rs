@@ -18,6 +18,7 @@ mod connection;
 mod context;
 pub mod core_message;
 mod core_state;
+mod lendable;
 mod limits;
 mod links;
 pub mod mesh;

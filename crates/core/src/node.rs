@@ -175,7 +175,7 @@ pub struct SharedNode {
     owes_goodbye: AtomicBool,
     ended: AtomicBool,
     /// For each core, where other threads can borrow it.
-    pub(crate) shelves: Box<[ringlane_io::Shelf<crate::turn::lending::LentCore>]>,
+    pub(crate) shelves: Box<[ringlane_io::Shelf<crate::lendable::LentCore>]>,
     dismissal: OnceLock<Dismissal>,
 }
 

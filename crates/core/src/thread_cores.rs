@@ -16,10 +16,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::lendable::LentCore;
 use crate::links::LinkTable;
 use crate::node::SharedNode;
 use crate::stats::event_loop::EventLoop;
-use crate::turn::lending::LentCore;
 use crate::turn::{Core, TurnOutcome};
 use borrowing::Borrower;
 use member::{Member, ends_operation};

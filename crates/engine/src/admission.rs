@@ -7,9 +7,7 @@
 //! the shard refuses a write instead, when an allocation fails. A node without users and in none of
 //! these states skips admission.
 
-use crate::{
-    Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, Wait, quantum,
-};
+use crate::{Batch, BoundedOutput, Engine, Outbox, ParsedRequest, Session, WORK_WEIGHT, quantum};
 use placement::{Place, changes_listening, is_report, place_of};
 use ringlane_protocol::pipeline::Completion;
 use ringlane_protocol::resp::{
@@ -452,7 +450,7 @@ impl Engine {
         }
         if session.user.is_some() {
             let is_command =
-                !matches!(beyond, None | Some(Step::Incomplete)) && session.wait == Wait::NONE;
+                !matches!(beyond, None | Some(Step::Incomplete)) && !session.has_waited();
             self.traffic.of_users += batch.len() as u64 + u64::from(is_command);
         }
         if let Some(quorums) = self.admission.quorums

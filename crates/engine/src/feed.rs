@@ -27,9 +27,6 @@ use ringlane_types::time::Instant;
 /// in small items, and that work is only counted after the batch.
 const BATCH_BYTES: usize = 16 << 10;
 
-/// A connection that expects longer replies borrows the cores of busy threads too.
-const LONG_REPLY_BYTES: usize = 64 << 10;
-
 /// An input up to this length passes a full outbox, so that SCRIPT KILL and PING get through while
 /// requests pile up behind a script.
 const BRIEF_INPUT_BYTES: usize = 32;
@@ -100,6 +97,10 @@ impl Engine {
             let timed = timing::before_batch(&self.commands, &batch, outbox);
             // One unit is always charged for a non-request step, even if there is none.
             let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
+            // First, because a ticket that a borrowed core has served must be seen as pending here.
+            if self.router.config().core_count > 1 && session.pipeline.is_empty() {
+                self.borrow_for_batch(&batch, &session.pipeline, outbox);
+            }
             if self.is_contended_for(session, &batch) {
                 self.execute_contended(&mut batch, session, context.now, out, outbox);
             } else if self.storage.cluster.is_none() {
@@ -409,15 +410,8 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> u32 {
-        if !IS_CLUSTERED && self.router.config().core_count > 1 {
-            if outbox.has_other_threads() && pipeline.is_empty() {
-                // The mesh would copy a long value.
-                let is_urgent = pipeline.usual_reply_limit(usize::MAX) > LONG_REPLY_BYTES;
-                self.borrow_cores(batch.iter().map(|asked| asked.owner), is_urgent, outbox);
-            }
-            if batch.len() > 1 {
-                self.prefetch_neighbours(batch, outbox);
-            }
+        if !IS_CLUSTERED && self.router.config().core_count > 1 && batch.len() > 1 {
+            self.prefetch_neighbours(batch, outbox);
         }
         let mut neighbour_work = 0;
         let points = if IS_CLUSTERED { self.points_of(batch) } else { ArrayVec::new() };

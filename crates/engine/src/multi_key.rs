@@ -82,7 +82,7 @@ impl Engine {
         {
             return false;
         } else if !is_alone || !self.executes_at_once(asked, database, outbox) {
-            if !self.may_send_group(asked, &session.pipeline, outbox) {
+            if !self.may_send_group(asked.command, &session.pipeline, outbox) {
                 return false;
             }
             let parts = asked.count as usize / asked.arguments_per_key();
@@ -157,21 +157,22 @@ impl Engine {
     /// Whether all requests of a command can leave in this turn, and no shard can refuse only some.
     pub(crate) fn may_send_group(
         &self,
-        asked: MultiKey<'_>,
+        command: RespCommand,
         pipeline: &Pipeline,
         outbox: &impl Outbox,
     ) -> bool {
         let (here, shard) = (&self.transactions, &self.storage.shard);
         let is_on_this_thread =
             |core: u32| core == self.router.core() || outbox.neighbour_shard(core).is_some();
+        let writes = command.spec().command.access > Access::Read;
         // A log can begin to refuse writes, and a crash can stop the shards at different tickets.
         let could_be_torn = shard.has_journal() || shard.is_persistent();
         here.tickets.are_followed()
             && self.backing.is_none()
             && !(here.locks.are_all_taken() || here.is_held_by_journal())
-            && !(asked.writes() && (could_be_torn || self.router.orders_events))
-            && (asked.command != RespCommand::MSet || shard.evicts_any_key())
-            && !pipeline.conflicts(Order::of_group(asked.writes()))
+            && !(writes && (could_be_torn || self.router.orders_events))
+            && (command != RespCommand::MSet || shard.evicts_any_key())
+            && !pipeline.conflicts(Order::of_group(writes))
             // On a single thread it is cheaper to wait, and then to execute at once.
             && (pipeline.is_empty() || !(0..self.router.config().core_count).all(is_on_this_thread))
     }

@@ -15,6 +15,9 @@ use ringlane_protocol::pipeline::Pipeline;
 use ringlane_types::request::{Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
+/// A connection that expects longer replies borrows the cores of busy threads too, since the mesh would copy them.
+const LONG_REPLY_BYTES: usize = 64 << 10;
+
 impl Engine {
     /// Whether this core may take the shortcut, as a client's core or as a neighbour.
     #[inline]
@@ -38,6 +41,20 @@ impl Engine {
             if self.allows_shortcut() { outbox.borrow(core, is_urgent) } else { Loan::Refused }
         });
         loans.find(|loan| *loan != Loan::AtHand).unwrap_or(Loan::AtHand)
+    }
+
+    /// Borrows the cores of the keys in `batch`, as far as their threads are idle.
+    #[inline]
+    pub(crate) fn borrow_for_batch(
+        &self,
+        batch: &Batch<'_>,
+        pipeline: &Pipeline,
+        outbox: &mut impl Outbox,
+    ) {
+        if outbox.has_other_threads() && self.storage.cluster.is_none() {
+            let is_urgent = pipeline.usual_reply_limit(usize::MAX) > LONG_REPLY_BYTES;
+            self.borrow_cores(batch.iter().map(|asked| asked.owner), is_urgent, outbox);
+        }
     }
 
     /// Prefetches the buckets, and then the items, of the keys in `batch` that neighbours own.
@@ -105,7 +122,7 @@ impl Engine {
             *limit = ReplyLimit(bytes);
             pipeline.record_reply(bytes as usize);
         }
-        out.pin_values(&mut neighbour.storage.shard);
+        neighbour.storage.shard.pin_for_other_core(|shard| out.pin_values(shard));
         neighbour.traffic.served += 1;
         Some(neighbour.storage.shard.work().wrapping_sub(before))
     }

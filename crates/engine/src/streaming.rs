@@ -374,6 +374,7 @@ impl Engine {
         } else if let Some(owner) = outbox.neighbour(value.owner, true)
             && owner.allows_shortcut()
             && self.allows_shortcut()
+            && owner.storage.shard.may_stage_for_other_core(value.value_bytes)
         {
             &mut owner.storage.shard
         } else {
@@ -494,10 +495,13 @@ impl Engine {
             self.traffic.forwarded += u64::from(owner != self.router.core());
             self.borrow_cores([owner].into_iter(), false, outbox);
             let pipeline = &mut session.pipeline;
-            if pipeline.replied() == sequence
-                && !self.is_backed(&request)
-                && let Some(neighbour) = self.free_neighbour(owner, &request, outbox)
-            {
+            // A staged value's core was found free. It has served no later ticket, since it is at hand.
+            let neighbour = match value {
+                Body::Staged(_) => outbox.neighbour(owner, true),
+                _ if pipeline.replied() != sequence || self.is_backed(&request) => None,
+                _ => self.free_neighbour(owner, &request, outbox),
+            };
+            if let Some(neighbour) = neighbour {
                 neighbour.traffic.served += 1;
                 return neighbour.storage.execute(&request, now, |response| {
                     let failure =

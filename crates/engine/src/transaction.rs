@@ -179,6 +179,8 @@ struct Part {
     /// Whether any request may traverse a large collection.
     may_take_long: bool,
     claim: Claim,
+    /// The core only runs the interpreter of a script that began on borrowed cores.
+    is_unlocked: bool,
     /// The offset in `requests` up to which keys are claimed.
     locked: usize,
     /// When the first key was locked.

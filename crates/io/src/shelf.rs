@@ -136,6 +136,11 @@ impl<T> Shelf<T> {
         self.take(&mut state)
     }
 
+    /// The number of threads that wait for the value.
+    pub fn waiting_count(&self) -> usize {
+        self.lock().waiting.len()
+    }
+
     fn lock(&self) -> MutexGuard<'_, State<T>> {
         self.state.lock().expect(UNPOISONED)
     }
@@ -193,8 +198,6 @@ impl<T> Shelf<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::thread;
-
     use super::*;
 
     const LONG: Duration = Duration::from_secs(60);
@@ -222,29 +225,5 @@ mod tests {
         assert_eq!(shelf.offer(), Offer::Closed);
         shelf.lend(value, Offer::Idle);
         assert_eq!(shelf.try_borrow(Offer::Idle), Ok(7));
-    }
-
-    #[test]
-    fn the_owner_goes_first_and_the_borrowers_follow_in_order() {
-        let shelf = &Shelf::default();
-        shelf.lend(Vec::new(), Offer::Idle);
-        let users = shelf.try_borrow(Offer::Idle).unwrap();
-        thread::scope(|scope| {
-            for (before, thread) in [1, 2, 0].into_iter().enumerate() {
-                scope.spawn(move || {
-                    let mut users = match thread {
-                        0 => shelf.reclaim(0),
-                        _ => shelf.borrow(thread, LONG).unwrap(),
-                    };
-                    users.push(thread);
-                    shelf.give_back(users);
-                });
-                while shelf.lock().waiting.len() == before {
-                    thread::yield_now();
-                }
-            }
-            shelf.give_back(users);
-        });
-        assert_eq!(shelf.reclaim(0), [0, 1, 2]);
     }
 }

@@ -108,8 +108,8 @@ struct Lender {
 /// A loan that has ended away from its shard.
 #[derive(Debug)]
 pub enum Returned {
-    /// A [`PinToken`] for this item.
-    Pin(ItemRef),
+    /// A [`PinToken`] for so many bytes of this item.
+    Pin(ItemRef, usize),
     /// A [`StagedValue`] that will not be stored.
     Staged(Staged),
 }
@@ -218,7 +218,7 @@ impl PinToken {
 
     /// Ends the pin without its shard at hand. The shard learns of it later.
     pub fn send_back(self) {
-        self.lender.receive(Returned::Pin(self.item));
+        self.lender.receive(Returned::Pin(self.item, self.bytes.len()));
     }
 }
 

@@ -767,6 +767,11 @@ impl Shard {
         self.collections.fill_count()
     }
 
+    /// Whether a stream has been removed that blocked clients may be reading.
+    pub fn has_removed_streams(&self) -> bool {
+        self.items.removed_streams.as_ref().is_some_and(|keys| !keys.is_empty())
+    }
+
     /// The [fill count](Shard::fill_count) at which the oldest promise began, if there is one.
     pub fn oldest_promise(&self) -> Option<u64> {
         self.collections.oldest_promise()

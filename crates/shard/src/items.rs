@@ -84,8 +84,7 @@ pub(crate) struct Items {
     /// A command is working on a collection, whose blocks must not be taken from it.
     is_working: bool,
     staged_bytes: u64,
-    /// The staged items whose values are lent.
-    lent_staged: std::collections::BTreeSet<ItemRef>,
+    loans: loans::Loans,
     /// An item removed by the last request, whose response may still refer to it.
     deferred_free: Option<ItemRef>,
     /// Work done: items evicted, chunks emptied, and a charge for long values; wraps.
@@ -123,7 +122,7 @@ impl Items {
             guard: ItemRef(0),
             is_working: false,
             staged_bytes: 0,
-            lent_staged: Default::default(),
+            loans: loans::Loans::default(),
             deferred_free: None,
             work: 0,
             hash_secret: Box::new(hash_secret),

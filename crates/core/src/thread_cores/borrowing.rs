@@ -19,10 +19,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ThreadCores;
+use crate::lendable::LentCore;
 use crate::node::SharedNode;
 use crate::tracking::track_changes;
 use crate::turn::MAINTENANCE_PER_TURN;
-use crate::turn::lending::LentCore;
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, Loan};
 use ringlane_io::{CoreSet, IoRequest, Offer};
@@ -61,6 +61,7 @@ impl Borrowed {
         let LentCore { engine, .. } = &self.core;
         self.has_left_work
             || engine.shard().fill_count() != self.fill_count
+            || engine.shard().has_removed_streams()
             || engine.shard().touched_bytes() != self.touched_bytes
             || !engine.pubsub().is_idle()
     }

@@ -78,7 +78,8 @@ impl Participant<'_> {
         transaction: &mut Transaction,
         budget: &mut Budget,
     ) -> Result<(), Pause> {
-        if transaction.is_exclusive() {
+        let is_unlocked = std::mem::take(&mut transaction.parts[transaction.due].is_unlocked);
+        if transaction.is_exclusive() && !is_unlocked {
             self.transactions.locks.give_back_all();
         }
         let part = &mut transaction.parts[transaction.due];

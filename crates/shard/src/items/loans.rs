@@ -3,14 +3,26 @@
 
 #![allow(unsafe_code)]
 
+use std::collections::BTreeSet;
+
 use super::Items;
 use crate::Shard;
 use ringlane_memory::region::{PinToken, Returned, StagedValue};
-use ringlane_types::request::Staged;
+use ringlane_types::request::{ItemRef, Staged};
+
+/// What a shard has lent.
+#[derive(Default)]
+pub(super) struct Loans {
+    /// The staged items whose values are lent.
+    pub(super) staged: BTreeSet<ItemRef>,
+    /// The bytes of all tokens so far, and of those that other cores' connections hold.
+    pub(super) issued_bytes: u64,
+    pub(super) foreign_bytes: u64,
+}
 
 impl Items {
     fn end_staged_loan(&mut self, staged: Staged) -> Staged {
-        assert!(self.lent_staged.remove(&staged.item), "a loan ends once");
+        assert!(self.loans.staged.remove(&staged.item), "a loan ends once");
         staged
     }
 }
@@ -24,9 +36,9 @@ impl Shard {
         let items = &mut self.items;
         let spans = Vec::from_iter(items.staged_spans(&staged));
         spans.iter().for_each(|span| _ = items.staged_mut(span.range()));
-        assert!(items.lent_staged.insert(staged.item), "a staged item is lent once");
+        assert!(items.loans.staged.insert(staged.item), "a staged item is lent once");
         // SAFETY: the spans belong to a staged item, whose bytes the shard neither reads nor moves. While it is
-        // in `lent_staged`, every attempt to write, store or free it panics.
+        // in `loans.staged`, every attempt to write, store or free it panics.
         unsafe { items.slab.region().lend_staged(staged, spans) }
     }
 
@@ -44,10 +56,24 @@ impl Shard {
         self.items.slab.region().has_issued(token)
     }
 
-    /// The longest value that another core's connection may pin now. Such pins get only half of the share,
-    /// because this core cannot close their readers when its own have to wait.
+    /// The longest value that another core's connection may pin now. Such pins get only half of the share.
     pub fn foreign_pin_bytes_max(&self) -> u64 {
-        (self.items.held_bytes_max() / 2).saturating_sub(self.items.pins.value_bytes())
+        let pinned = self.items.pins.value_bytes().max(self.items.loans.foreign_bytes);
+        (self.items.held_bytes_max() / 2).saturating_sub(pinned)
+    }
+
+    /// Lets `pin` take tokens for another core's connection, which will [send them back](PinToken::send_back).
+    #[inline]
+    pub fn pin_for_other_core(&mut self, pin: impl FnOnce(&mut Self)) {
+        let before = self.items.loans.issued_bytes;
+        pin(self);
+        self.items.loans.foreign_bytes += self.items.loans.issued_bytes - before;
+    }
+
+    /// Whether another core's connection may stage so many `bytes`. It too gets only half of the share.
+    pub fn may_stage_for_other_core(&mut self, bytes: usize) -> bool {
+        self.collect_loans();
+        self.items.staged_bytes + bytes as u64 <= self.items.held_bytes_max() / 2
     }
 
     /// Releases the memory of the loans that have ended elsewhere.
@@ -62,7 +88,8 @@ impl Shard {
     fn collect_returned(&mut self) {
         while let Some(loan) = self.items.slab.region().take_returned() {
             match loan {
-                Returned::Pin(item) => {
+                Returned::Pin(item, bytes) => {
+                    self.items.loans.foreign_bytes -= bytes as u64;
                     *self.items.pins.tokens_mut(item) -= 1;
                     self.unpin(item);
                 }
@@ -76,85 +103,4 @@ impl Shard {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::panic::{AssertUnwindSafe, catch_unwind};
-    use std::thread;
-
-    use crate::{Shard, ShardConfig, Staging};
-    use ringlane_types::hash::HashSecret;
-    use ringlane_types::request::{Body, Get, Operation, Request, Response, Staged, Store};
-    use ringlane_types::time::{Deadline, Instant};
-
-    const NOW: Instant = Instant::from_millis(1_700_000_000_000);
-    /// One value in a single chunk, and one in several.
-    const VALUE_BYTES: [usize; 2] = [5_000, 100_000];
-
-    fn shard() -> Shard {
-        let config = ShardConfig { item_bytes_max: 1 << 18, ..ShardConfig::tiny() };
-        Shard::new(&config, HashSecret::of_seed(7), 0, 1)
-    }
-
-    fn stage(shard: &mut Shard, bytes: usize) -> Staged {
-        let mut staging = Staging::new(1, 0, Deadline::NEVER, bytes as u32);
-        shard.make_space(&mut staging, 1 << 20, NOW).unwrap().expect("one slice")
-    }
-
-    fn execute<'s>(shard: &'s mut Shard, operation: Operation<'_>) -> Response<'s> {
-        shard.execute(&Request { key: b"k", hash: shard.hash_key(b"k"), operation }, NOW)
-    }
-
-    #[test]
-    fn another_thread_fills_a_staged_value_while_the_shard_works() {
-        for bytes in VALUE_BYTES {
-            let (mut shard, value) = (shard(), Vec::from_iter((0..bytes).map(|at| at as u8)));
-            let staged = stage(&mut shard, bytes);
-            let mut loan = shard.lend_staged(staged);
-            thread::scope(|scope| {
-                scope.spawn(|| {
-                    value.chunks(999).enumerate().for_each(|(n, it)| loan.write(n * 999, it));
-                });
-                execute(&mut shard, Operation::Store(Store::set(&value[1..])));
-            });
-            let loan = self::shard().redeem_staged(loan).expect_err("it is another shard's");
-            let body = Body::Staged(shard.redeem_staged(loan).unwrap());
-            execute(&mut shard, Operation::Store(Store { value: body, ..Store::set(b"") }));
-            let Response::Hit(hit) = execute(&mut shard, Operation::Get(Get::default())) else {
-                panic!("the value is stored")
-            };
-            assert!(hit.value.parts().flatten().eq(&value));
-        }
-    }
-
-    #[test]
-    fn only_its_loan_reaches_a_lent_value() {
-        let mut shard = shard();
-        let staged = stage(&mut shard, VALUE_BYTES[0]);
-        let mut loan = shard.lend_staged(staged);
-        let range = loan.spans()[0].range();
-        let panics = |attempt: &mut dyn FnMut()| catch_unwind(AssertUnwindSafe(attempt)).is_err();
-        assert!(panics(&mut || shard.staged_mut(range.clone()).fill(0)));
-        assert!(panics(&mut || drop(shard.lend_staged(staged))));
-        assert!(panics(&mut || shard.discard(staged)));
-        assert!(panics(&mut || loan.part_mut(range.start - 1..range.end).fill(0)));
-        assert!(panics(&mut || loan.write(VALUE_BYTES[0] - 1, b"xx")));
-    }
-
-    #[test]
-    fn loans_that_end_elsewhere_are_collected_by_the_maintenance() {
-        let mut shard = shard();
-        execute(&mut shard, Operation::Store(Store::set(&[7; VALUE_BYTES[0]])));
-        let Response::Hit(hit) = execute(&mut shard, Operation::Get(Get::default())) else {
-            panic!("the value is stored")
-        };
-        let (item, part) = (hit.item.unwrap(), hit.value.parts().next().unwrap().as_ptr_range());
-        let free = shard.foreign_pin_bytes_max();
-        let token = shard.pin_value(item, part.start.addr()..part.end.addr());
-        assert_eq!(shard.foreign_pin_bytes_max(), free - VALUE_BYTES[0] as u64);
-        let staged = stage(&mut shard, VALUE_BYTES[1]);
-        drop(shard.lend_staged(staged));
-        token.send_back();
-        assert!(shard.is_pinned(item) && shard.items.staged_bytes() > 0);
-        shard.maintain(NOW, 1);
-        assert!(!shard.is_pinned(item) && shard.items.staged_bytes() == 0);
-    }
-}
+mod tests;

@@ -35,7 +35,9 @@ impl Items {
 
     #[inline]
     pub(crate) fn may_pin(&self) -> bool {
-        self.pins.value_bytes() == 0 || self.pins.value_bytes() < self.held_bytes_max()
+        // This core could not close the readers of other cores' pins, so it never waits for those alone.
+        self.pins.value_bytes() <= self.loans.foreign_bytes
+            || self.pins.value_bytes() < self.held_bytes_max()
     }
 
     pub(crate) fn pin_shortage(&self) -> usize {
@@ -66,6 +68,7 @@ impl Items {
         assert!(is_own, "a pin protects only the bytes of its own item");
         self.pin(item);
         *self.pins.tokens_mut(item) += 1;
+        self.loans.issued_bytes += range.len() as u64;
         self.slab.region().token(item, range)
     }
 
@@ -73,7 +76,7 @@ impl Items {
         let is_staged = |owner| {
             item::kind(self.slab.memory(), owner) == item::Kind::Staged
                 && !self.is_pinned(owner)
-                && !self.lent_staged.contains(&owner)
+                && !self.loans.staged.contains(&owner)
         };
         let is_writable = range.is_empty() || self.owner_of(&range).is_some_and(is_staged);
         assert!(is_writable, "bytes {range:?} are not a part of a staged value");
@@ -105,7 +108,7 @@ impl Items {
     /// Releases the holds of a staged item and returns its layout and chain record.
     pub(crate) fn unstage(&mut self, staged: &Staged) -> (Shape, u32) {
         let (shape, chain) = self.staged_shape(staged);
-        assert!(!self.lent_staged.contains(&staged.item), "a lent value is redeemed first");
+        assert!(!self.loans.staged.contains(&staged.item), "a lent value is redeemed first");
         self.unhold(staged.item, chain);
         self.staged_bytes -= staged.value_bytes as u64;
         (shape, chain)

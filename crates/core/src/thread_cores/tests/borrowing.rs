@@ -168,19 +168,19 @@ fn a_long_value_of_another_thread_is_received_into_its_item_and_sent_from_it() {
     (0..30).for_each(|_| node.borrowing_turn(0));
     assert_eq!(node.read(&client), "+OK\r\n");
 
-    let room = shard(&node, 1).foreign_pin_bytes_max();
+    let capacity = shard(&node, 1).foreign_pin_bytes_max();
     node.net.write(&client, format!("GET {key}\r\nDEL {key}\r\n").as_bytes());
     (0..2).for_each(|_| node.borrowing_turn(0));
-    assert_eq!(shard(&node, 1).foreign_pin_bytes_max(), room - 100_000);
+    assert_eq!(shard(&node, 1).foreign_pin_bytes_max(), capacity - 100_000);
     assert_eq!(node.talk(&client, ""), format!("$100000\r\n{value}\r\n:1\r\n"));
 
     node.talk_alone(&client, begin);
-    drop(client);
+    node.net.close(client);
     node.run(5);
     let other = node.connect(1);
     node.talk(&other, "PING\r\n");
     assert_eq!(shard(&node, 1).gauges().staged_bytes, 0);
-    assert_eq!(shard(&node, 1).foreign_pin_bytes_max(), room);
+    assert_eq!(shard(&node, 1).foreign_pin_bytes_max(), capacity);
 }
 
 #[test]
@@ -195,4 +195,32 @@ fn a_script_on_a_borrowed_core_keeps_its_interpreter_while_the_threads_merge() {
     node.borrowing_turn(0);
     let runs = |core: usize| node.threads[core].0.core(core).unwrap().engine().has_running_script();
     assert_eq!([runs(0), runs(1)], [true, false]);
+}
+
+#[test]
+fn a_long_script_with_undeclared_keys_locks_no_core_of_its_client() {
+    let mut node = MemoryNode::start(2);
+    let ([own, key], [writer, reader]) = (node.keys(), [0, 0].map(|it| node.connect(it)));
+    let script = r#""redis.call('incr','{'..KEYS[1]..'}n') for i=1,ARGV[1] do end return 1""#;
+    for _ in 0..3 {
+        node.talk_alone(&writer, &format!("EVAL {script} 1 {key} 1\r\n"));
+        node.talk(&writer, "");
+    }
+    assert_eq!(node.talk_alone(&writer, &format!("EVAL {script} 1 {key} 1000000\r\n")), "");
+    assert!(node.threads[0].0.core(0).unwrap().engine().has_running_script());
+    assert_eq!(node.talk(&reader, &format!("GET {own}\r\n")), "$-1\r\n");
+    assert_eq!(node.talk(&reader, &format!("GET {{{key}}}n\r\n")), "");
+    node.run(2000);
+    assert_eq!([node.read(&writer), node.read(&reader)], [":1\r\n", "$1\r\n4\r\n"]);
+}
+
+#[test]
+fn a_borrower_that_deletes_a_stream_wakes_its_readers() {
+    let mut node = MemoryNode::start(2);
+    let ([_, key], [writer, waiter]) = (node.keys(), [0, 1].map(|it| node.connect(it)));
+    node.talk(&writer, &format!("XGROUP CREATE {key} g $ MKSTREAM\r\n"));
+    node.talk(&waiter, &format!("XREADGROUP GROUP g c BLOCK 0 STREAMS {key} >\r\n"));
+    node.talk_alone(&writer, &format!("MULTI\r\nDEL {key}\r\nEXEC\r\n"));
+    assert!(node.has_notified(1));
+    assert!(node.talk(&waiter, "").starts_with('-'));
 }

@@ -7,9 +7,8 @@
 //! that one of them has served must be pending on the others.
 
 use super::inline::{
-    COMMAND_BYTES_MAX, COMMAND_REQUESTS, CORES_MAX, InlineCores, Obstacle, add_core,
+    COMMAND_BYTES_MAX, CORES_MAX, InlineCores, Obstacle, SCAN_COUNT_MAX, add_core,
 };
-use crate::multi_key::MultiKey;
 use crate::{Engine, Outbox, Session};
 use ringlane_protocol::resp::{RespQuery, TransactionCommand};
 use ringlane_protocol::{AdminCommand, Context, ReplyForm, Step};
@@ -62,6 +61,13 @@ impl Patience {
             self.failed_in = period;
         }
         if self.failed_in == period { Wait::NONE } else { Wait(since) }
+    }
+}
+
+impl Session {
+    /// Whether its next command has been seen before, and has waited for its cores.
+    pub(crate) fn has_waited(&self) -> bool {
+        self.wait != Wait::NONE
     }
 }
 
@@ -139,7 +145,7 @@ impl Engine {
         }
         let (command, form) = match *step {
             Step::Admin { command: AdminCommand::Resp(RespQuery::Scan(_, scan)), .. } => {
-                return listed(all).filter(|_| scan.count <= COMMAND_REQUESTS);
+                return listed(all).filter(|_| scan.count <= SCAN_COUNT_MAX);
             }
             Step::Transaction { command, reply_context, .. } => (command, reply_context.form),
             _ => return None,
@@ -148,11 +154,10 @@ impl Engine {
             (TransactionCommand::Script(command, arguments), _) => {
                 self.cores_of_script(command, arguments, database)
             }
-            (TransactionCommand::MultiKey(command, arguments, count), _) => {
+            (TransactionCommand::MultiKey(command, ..), _) => {
                 let cores = listed(all.clone())?;
                 // A group takes no lock, and leaves busy threads to work in parallel.
-                let asked = MultiKey { command, arguments, count };
-                if self.may_send_group(asked, &session.pipeline, outbox) {
+                if self.may_send_group(command, &session.pipeline, outbox) {
                     self.borrow_cores(all, false, outbox);
                     return None;
                 }

@@ -43,7 +43,9 @@ pub(super) const CORES_MAX: usize = 8;
 /// Maximum keys and bytes of a command that starts inline, and its budget in requests.
 pub(super) const COMMAND_KEYS_MAX: usize = 16;
 pub(super) const COMMAND_BYTES_MAX: usize = 4 << 10;
-pub(super) const COMMAND_REQUESTS: u32 = 128;
+const COMMAND_REQUESTS: u32 = 1024;
+/// The highest COUNT of a SCAN that runs inline.
+pub(super) const SCAN_COUNT_MAX: u32 = 128;
 
 /// The cores that an inline program may use, in ascending order, each with what it has changed.
 pub(super) type InlineCores = ArrayVec<(u32, UndoLog), CORES_MAX>;
@@ -301,8 +303,8 @@ impl Engine {
         transaction.enter(Phase::Following);
         transaction.times.record_locking(now);
         *transaction.programs().running(0).1 = executor;
-        transaction.part(home);
         assert_eq!(transaction.parts.len(), cores.len(), "the program has the cores that it locks");
+        transaction.part(home).is_unlocked = cores.iter().all(|(core, _)| *core != home);
         for (core, undo) in cores {
             let place = place_of(&transaction.parts, core);
             transaction.due = place;
@@ -443,7 +445,7 @@ impl Engine {
                     )
             }
             None => {
-                matches!(command, AdminCommand::Resp(RespQuery::Scan(_, scan)) if scan.count <= COMMAND_REQUESTS)
+                matches!(command, AdminCommand::Resp(RespQuery::Scan(_, scan)) if scan.count <= SCAN_COUNT_MAX)
                     && self.scans_inline(session, command, form, context, out, outbox)
             }
         }

@@ -81,13 +81,13 @@ impl Engine {
             _ if self.router.config().core_count == 1 => cores.push((here, UndoLog::default())),
             _ => self.list_cores(call, cores).ok_or(Obstacle::Other)?,
         }
-        if has_borrowed(cores, outbox) && cores.iter().all(|(core, _)| *core != here) {
-            // After a crash, a warm restart would drop this core's shard too.
-            if self.storage.shard.is_persistent() {
-                return Err(Obstacle::Other);
-            }
-            // An interpreter never leaves its thread.
-            add_core(cores, here).ok_or(Obstacle::Other)?;
+        // The interpreter is this core's, since it never leaves its thread. After a crash, a warm
+        // restart would therefore drop this shard too.
+        if has_borrowed(cores, outbox)
+            && cores.iter().all(|(core, _)| *core != here)
+            && (self.storage.shard.is_persistent() || !self.transactions.journal_admits())
+        {
+            return Err(Obstacle::Other);
         }
         self.admit_inline(cores, outbox)
     }
@@ -135,7 +135,7 @@ impl Engine {
         };
         let mut cores = InlineCores::new();
         self.list_cores(&call, &mut cores).filter(|()| !self.router.orders_events)?;
-        add_core(&mut cores, self.router.core()).map(|_| cores)
+        Some(cores)
     }
 
     /// Begins a scripting command on its `cores`, and replies if it ends within its budget. An error
