@@ -44,6 +44,8 @@ pub(super) const CORES_MAX: usize = 8;
 pub(super) const COMMAND_KEYS_MAX: usize = 16;
 pub(super) const COMMAND_BYTES_MAX: usize = 4 << 10;
 const COMMAND_REQUESTS: u32 = 1024;
+/// Holds the elements that a command can gather within that budget.
+const COMMAND_CAPACITY_BYTES: usize = 2 * CAPACITY_BYTES;
 /// The highest COUNT of a SCAN that runs inline.
 pub(super) const SCAN_COUNT_MAX: u32 = 128;
 
@@ -375,7 +377,11 @@ impl Engine {
         // Watchers get the command, and not its requests.
         let watched = self.storage.hooks.monitor().and_then(|monitor| monitor.current.take());
         let mut keyspace = InlineKeys {
-            context: self.router.program_context(now, CAPACITY_BYTES, reply_bytes_max(context)),
+            context: self.router.program_context(
+                now,
+                COMMAND_CAPACITY_BYTES,
+                reply_bytes_max(context),
+            ),
             client: outbox.requester(0),
             budget: Budget::new(COMMAND_REQUESTS),
             declared: None,
@@ -404,8 +410,14 @@ impl Engine {
                 self.planner().plan_program(&mut transaction, planned, keys(), database);
                 let has_logged = self.logged_by(&cores, outbox) > logged;
                 let (home, _) = *cores.last().expect("a program has a core");
-                let started =
-                    Started { executor, cores, home, capacity: CAPACITY_BYTES, now, has_logged };
+                let started = Started {
+                    executor,
+                    cores,
+                    home,
+                    capacity: COMMAND_CAPACITY_BYTES,
+                    now,
+                    has_logged,
+                };
                 self.take_over(transaction, started, outbox);
                 let commands = call.arguments.0.to_vec();
                 Execution::begin(session, Purpose::Program, form, commands, now, ExecStage::Away);
