@@ -105,16 +105,14 @@ impl ClusterManager {
                 || self.known.get(&member.key).is_some_and(|it| it.identity.boot > member.boot)
         };
         let members = roster.members();
-        let patience = match self.lacks_majority()
+        let is_urgent = self.lacks_majority()
             && self.has_every_write(roster)
-            && self.may_take_over(roster, |key| self.waits_with_data(key))
-        {
-            true => Duration::ZERO,
-            false => self.settings.membership.forget_after,
-        };
-        let has_expired = |member: &RosterMember| {
-            let dead = self.known.get(&member.key).filter(|known| !known.alive);
-            dead.is_some_and(|it| now.since(it.since) >= patience)
+            && self.may_take_over(roster, |key| self.waits_with_data(key));
+        let has_expired = |member: &RosterMember| match self.known.get(&member.key) {
+            // This node may have joined after the member's death, and so may never have heard of it.
+            _ if is_urgent => self.is_missing(member.key),
+            Some(it) => !it.alive && now.since(it.since) >= self.settings.membership.forget_after,
+            None => false,
         };
         let mut gone = Vec::from_iter(members.iter().filter(|it| has_ended(it) || has_expired(it)));
         // With half or more of the members gone, a minority would decide alone.
