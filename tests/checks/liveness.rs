@@ -37,6 +37,8 @@ struct Setup {
     victim: usize,
     /// How another node then restarts, if the faulty one is dead.
     restart: Fault,
+    /// How long after the fault a further node joins, if one does.
+    join_after: Option<Duration>,
 }
 
 /// An event of the cluster's past.
@@ -119,6 +121,7 @@ impl Check for Liveness {
             fault: faults[number as usize % faults.len()],
             victim: pick(&[0, 0, 1, 2], random),
             restart: pick(&[Fault::Crash, Fault::Restart], random),
+            join_after: random.random_bool(0.25).then(|| SECOND * random.random_range(0..6)),
         };
         let steps = (0..random.random_range(0..3)).map(|_| {
             let node = random.random_range(0..5);
@@ -171,12 +174,20 @@ fn endure(setup: &Setup, simulation: &mut Simulation, report: &mut Report) {
         *node != victim && fault != Fault::Cut(*node) && fault != Fault::OneWay(*node)
     };
     let sound = Vec::from_iter((0..count).filter(is_sound));
-    let mut clients = Clients::at(&sound, simulation);
+    // Both ends of a broken link still reach a majority.
+    let is_link = matches!(fault, Fault::Cut(_) | Fault::OneWay(_));
+    let served = Vec::from_iter((0..count).filter(|node| is_link || is_sound(node)));
+    let mut clients = Clients::at(&served, simulation);
     clients.run(SECOND, simulation);
     simulation.inject(fault, victim, FOR_GOOD);
+    if let Some(delay) = setup.join_after {
+        clients.run(delay, simulation);
+        simulation.grow();
+    }
     if let Some(gap) = clients.run(15 * SECOND, simulation).longer_than(GAP_MAX) {
         return report.fail("requests fail for more than five seconds", gap);
     }
+    (0..count).filter(|node| !is_sound(node)).for_each(|node| clients.leave(node, simulation));
     let second = sound[setup.seed as usize % sound.len()];
     let is_safe = |node: &usize| simulation.nodes[*node].as_ref().unwrap().is_safe_to_stop();
     if sound.iter().any(is_safe) {

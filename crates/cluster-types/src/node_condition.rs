@@ -18,8 +18,10 @@ pub enum Problem {
     StalledLog = 4,
     /// A replica of a group that it leads has been behind for some seconds.
     LaggingReplica = 5,
-    /// Another node is alive, but fails this node's health checks.
+    /// Another node is alive, but does not reply to this node's health check.
     BrokenLink = 6,
+    /// One of its cores has had no turn for some seconds.
+    StuckCore = 7,
 }
 
 /// How far a node has come in copying its keys. Both fields are estimates.

@@ -212,13 +212,22 @@ impl Replicator {
         let is_stalled =
             self.ledger.on_heartbeat() | self.core_watch.on_heartbeat(host, silent_max);
         let is_serving = groups.iter().any(Group::is_open);
+        let troubles = shared.status().troubles.clone();
         for group in groups.iter_mut() {
             group.succession.set_stalled(is_stalled);
+            group.succession.set_troubles(&troubles);
             if let Some(leader) = group.succession.on_heartbeat(silent_max) {
                 host.check_health(leader.into());
             }
             if group.succession.is_leader(self.me) {
                 streams.keep_alive(is_serving);
+                for node in group
+                    .replica()
+                    .into_iter()
+                    .flat_map(|it| group.succession.missing_followers(it))
+                {
+                    host.check_health(node.into());
+                }
             }
             if single.is_none() {
                 group.succession.set_full(full_members.nodes());
@@ -255,6 +264,7 @@ impl Replicator {
         }
         status.leader = worst.succession.term().map(|it| it.leader.into());
         status.lags_since = lags_since;
+        status.has_stuck_core = self.core_watch.is_worth_reporting();
         if single.is_some() {
             status.entries_behind = worst.entries_behind();
         }

@@ -33,6 +33,9 @@ const DEPARTURE_DELAY: Duration = Duration::from_secs(2);
 /// The heartbeats for which a former leader's rank does not win it the lead again. It may be stopping,
 /// which the roster shows only later.
 const HEARTBEATS_BEFORE_RETURN: u32 = 8;
+/// A leader with a broken link hands over after this many heartbeats. If the other end has hung instead, the
+/// remaining members have reported that too by then.
+const CUT_OFF_HEARTBEATS: u32 = 4;
 /// A restarted node leaves the roster before it joins again. Gossip reports its new process within this many heartbeats.
 const RETURN_HEARTBEATS: u32 = 3;
 /// See [`busy_heartbeats_max`]. A stuck core then costs less than five seconds.
@@ -44,6 +47,15 @@ const TERMS_PER_MILLISECOND: u64 = 1 << 10;
 /// a long value. A failover would take that write back, and the client's next try would cause another.
 pub(crate) fn busy_heartbeats_max(silent_max: u32) -> u32 {
     BUSY_HEARTBEATS_MIN.max(2 * silent_max)
+}
+
+/// The nodes that report a problem which makes them poor leaders.
+#[derive(Clone, Debug, Default)]
+pub struct Troubles {
+    /// Their disks hang, or one of their cores is stuck.
+    pub stalled: BTreeSet<NodeId>,
+    /// They cannot reach some live node, whose clients they could not serve.
+    pub broken_links: BTreeSet<NodeId>,
 }
 
 /// One node's knowledge of the other nodes, from which it chooses terms.
@@ -71,6 +83,9 @@ pub struct Succession {
     excluded: BTreeSet<NodeId>,
     /// The nodes that have no memory for a further group.
     full: BTreeSet<NodeId>,
+    troubles: Troubles,
+    /// The heartbeats for which this node has reported a broken link.
+    cut_off_heartbeats: u32,
     /// The nodes of the term that an operator has declared lost.
     forgotten: BTreeSet<NodeId>,
     /// The stopped node that is expected back with its data.
@@ -100,6 +115,8 @@ struct TermFacts {
     /// How many of those had passed when the leader last passed a health check.
     busy_heartbeats: u32,
     is_leader_silent: bool,
+    /// The leader has not begun the term, and has reported that it is stalled.
+    is_leader_stuck: bool,
     predecessor: Option<Predecessor>,
     /// When this node proposes to lead.
     takeover_at: Option<Instant>,
@@ -146,6 +163,8 @@ impl Succession {
             excluded: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             full: BTreeSet::new(),
+            troubles: Troubles::default(),
+            cut_off_heartbeats: 0,
             awaited: None,
             hung: None,
             return_heartbeats: 0,
@@ -342,6 +361,14 @@ impl Succession {
         self.full.clone_from(nodes);
     }
 
+    /// Records what the nodes have reported, once per heartbeat.
+    pub fn set_troubles(&mut self, troubles: &Troubles) {
+        let is_cut_off = troubles.broken_links.contains(&self.me);
+        self.cut_off_heartbeats =
+            if is_cut_off { self.cut_off_heartbeats.saturating_add(1) } else { 0 };
+        self.troubles.clone_from(troubles);
+    }
+
     /// Whether `node` stopped sending while it led. Another node may have found that out first.
     pub fn seems_hung(&self, node: NodeId) -> bool {
         self.hung == Some(node)
@@ -360,7 +387,7 @@ impl Succession {
     }
 
     /// The member to which this leader should hand over, because it is stopping, the ring has moved
-    /// the keys away from it, or it prefers that member.
+    /// the keys away from it, it prefers that member, or only that member reaches all nodes.
     pub fn successor(&self, replica: &Replica) -> Option<NodeId> {
         let roster = self.roster()?;
         let wanted = self.wanted_members();
@@ -376,12 +403,29 @@ impl Succession {
             Grouping::Single => rank(node) > rank(self.me),
             Grouping::ByRing => self.parts[0].nodes[0] == node,
         };
-        wanted.into_iter().find(|&node| {
+        let Troubles { stalled, broken_links } = &self.troubles;
+        let is_sound = |node: NodeId| !stalled.contains(&node) && !broken_links.contains(&node);
+        let is_cut_off = self.cut_off_heartbeats >= CUT_OFF_HEARTBEATS;
+        let takes_over = |node: NodeId| match is_sound(node) {
+            true => {
+                must_go
+                    || is_cut_off
+                    || broken_links.is_empty() && is_preferred(node) && !has_just_led(node)
+            }
+            false => must_go && wanted.contains(&node) && (self.is_leaving || !is_sound(self.me)),
+        };
+        let unwanted = self.members().iter().filter(|_| is_cut_off);
+        wanted.iter().chain(unwanted).copied().find(|&node| {
             node != self.me
                 && self.members().contains(&node)
                 && self.is_current(node, replica)
-                && (must_go || is_preferred(node) && !has_just_led(node))
+                && takes_over(node)
         })
+    }
+
+    /// The members that seem reachable, but do not follow this leader. A health check shows whether a link is broken.
+    pub fn missing_followers(&self, replica: &Replica) -> impl Iterator<Item = NodeId> {
+        self.reachable_members().filter(|node| *node != self.me && !replica.is_followed_by(*node))
     }
 
     /// The members that have left the roster, if the others follow this leader and are enough to replace them.
@@ -457,7 +501,12 @@ impl Succession {
                 Some(Term { number: own.replica.promised() + 1, ..next })
             }
             Some(it) if it.term.leader == self.me => self.as_leader(&it.term, own),
-            Some(it) => self.as_follower(&roster, it, now),
+            Some(it) => {
+                let has_begun =
+                    own.replica.progress().data.is_some_and(|data| data.term >= it.term.number);
+                self.current.is_leader_stuck = !has_begun && self.can_replace_stalled(&it.term);
+                self.as_follower(&roster, it, now)
+            }
         }?;
         let leader_boot = self.reachable_boot(term.leader)?;
         let continues = |group: &GroupTerm| {
@@ -638,6 +687,15 @@ impl Succession {
             && !self.detains_members()
     }
 
+    /// Whether the leader has stalled, and the other members have their quorums without it.
+    fn can_replace_stalled(&self, term: &Term) -> bool {
+        let stalled = &self.troubles.stalled;
+        let sound = || self.reachable_members().filter(|it| !stalled.contains(it)).count();
+        stalled.contains(&term.leader)
+            && !stalled.contains(&self.me)
+            && sound() >= term.members.write_quorum().max(term.members.read_quorum())
+    }
+
     fn as_follower(&mut self, roster: &Roster, current: &GroupTerm, now: Instant) -> Option<Term> {
         let &GroupTerm { ref term, leader_boot, .. } = current;
         let is_reachable = self.reachable_boot(term.leader) == Some(leader_boot);
@@ -647,7 +705,8 @@ impl Succession {
         let may_judge =
             alive.max(dead) >= Some(leader_boot) || has_left || !self.current.has_seen_beginning;
         let is_dead = may_judge && alive != Some(leader_boot);
-        let is_lost = !is_reachable && (is_dead || self.current.has_reached_leader);
+        let is_lost = !is_reachable && (is_dead || self.current.has_reached_leader)
+            || self.current.is_leader_stuck;
 
         // A node that is cut off would depose a healthy leader on its return.
         let is_present =
@@ -659,7 +718,9 @@ impl Succession {
             return None;
         }
         let is_member = |node: &NodeId| term.members.nodes().contains(node);
-        present.sort_by_key(|node| !is_member(node));
+        present.sort_by_key(|node| {
+            (self.current.is_leader_stuck && *node == term.leader, !is_member(node))
+        });
         let place = present.iter().position(|node| *node == self.me)?;
         let first = if is_lost { FAILOVER_DELAY } else { DEPARTURE_DELAY };
         let is_due = self.has_waited(first + FAILOVER_DELAY * place as u32, now);

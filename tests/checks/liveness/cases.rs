@@ -241,3 +241,61 @@ fn a_stopped_node_that_does_not_return_is_replaced() {
     cluster.simulation.pass(6 * SECOND);
     assert_eq!(cluster.items(), [200; 3]);
 }
+
+/// A sharded store of three nodes, each of which leads a group.
+fn sharded_store(seed: u64) -> Group {
+    let mut group = Group::form(seed, shape(3, 1, true));
+    group.simulation.pass(5 * SECOND);
+    group.await_health();
+    group
+}
+
+#[test]
+fn a_node_joins_beside_a_hung_disk() {
+    for delay in 0..5 {
+        let mut shape = shape(3, 1, true);
+        // The queue of the log does not fill.
+        shape.replicated_log.as_mut().unwrap().journal_bytes_max = 32 << 20;
+        let Group { simulation } = &mut Group::form(delay.into(), shape);
+        let mut clients = Clients::at(&[1, 2, 1, 2], simulation);
+        clients.run(6 * SECOND, simulation);
+        simulation.inject(Fault::HungDisk, 0, FOR_GOOD);
+        clients.run(delay * SECOND, simulation);
+        simulation.grow();
+        let gap = clients.run(20 * SECOND, simulation).longer_than(GAP_MAX);
+        assert_eq!((gap, clients.loss()), (None, None), "{delay} s after the hang");
+    }
+}
+
+#[test]
+fn the_clients_at_both_ends_of_a_broken_link_are_served() {
+    for (seed, fault) in (0..3).flat_map(|it| [(it, Fault::Cut(1)), (it, Fault::OneWay(1))]) {
+        let Group { simulation } = &mut sharded_store(seed);
+        let mut clients = Clients::at(&[0, 1, 2, 0, 1], simulation);
+        clients.run(SECOND, simulation);
+        simulation.inject(fault, 0, FOR_GOOD);
+        let gap = clients.run(30 * SECOND, simulation).longer_than(GAP_MAX);
+        assert_eq!((gap, clients.loss()), (None, None), "{fault:?}, seed {seed}");
+    }
+}
+
+#[test]
+fn no_node_may_stop_soon_after_the_link_between_two_followers_breaks() {
+    let Group { simulation } = &mut store(1);
+    simulation.inject(Fault::Cut(2), 1, FOR_GOOD);
+    // The next health check begins within five seconds.
+    simulation.pass(8 * SECOND);
+    assert!((0..3).all(|node| !simulation.node(node).is_safe_to_stop()));
+}
+
+#[test]
+fn a_node_restarts_beside_a_dead_one_that_the_newest_member_has_never_met() {
+    let mut group = store(1);
+    group.simulation.crash(1);
+    group.simulation.pass(GAP_MAX);
+    group.simulation.grow();
+    group.simulation.pass(GAP_MAX);
+    group.simulation.inject(Fault::Crash, 0, SECOND);
+    group.simulation.pass(SECOND + GAP_MAX);
+    assert_eq!(group.call_at(2, &[words("INCR count")]), Ok(vec![Number(1)]));
+}

@@ -6,6 +6,7 @@
 //! the exclusion. An excluded node is not dead, so no other node takes its place.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::log_lines::log;
 use super::{ClusterManager, ManagerEffect};
@@ -18,6 +19,9 @@ use ringlane_types::time::Instant;
 /// The checks of the live data nodes.
 #[derive(Debug, Default)]
 pub(super) struct HealthChecks(BTreeMap<NodeKey, Check>);
+
+/// The control thread replies to a check, so even a busy node takes far less than this.
+const LATE_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct Check {
@@ -49,9 +53,10 @@ impl HealthChecks {
 }
 
 impl ClusterManager {
-    /// Whether a node that gossip reports alive fails its health checks.
-    pub fn has_excluded_nodes(&self) -> bool {
-        self.health_checks.0.values().any(|check| check.is_excluded)
+    /// Whether a node that gossip reports alive has failed its last health check, or is late with a reply.
+    pub fn has_silent_nodes(&self, now: Instant) -> bool {
+        let is_late = |check: &Check| check.sent.is_some_and(|sent| now.since(sent) >= LATE_AFTER);
+        self.health_checks.0.values().any(|check| check.failures > 0 || is_late(check))
     }
 
     /// Starts to check a node that gossip has reported alive, unless it is too old to reply.

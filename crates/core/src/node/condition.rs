@@ -1,6 +1,7 @@
 //! Works out a node's [condition](NodeCondition) from what its cores have published, so that the
 //! status needs no request to them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::core_conditions::CoreCondition;
@@ -11,6 +12,7 @@ use ringlane_cluster::manager::ClusterManager;
 use ringlane_cluster_types::node_condition::{CopyProgress, NodeCondition, Problem, RolePorts};
 use ringlane_metrics::stats::{distribution, status};
 use ringlane_replication::shared::SharedReplication;
+use ringlane_replication::succession::Troubles;
 use ringlane_ring::{Point, RING_LENGTH};
 
 mod copy_meter;
@@ -51,8 +53,10 @@ impl ConditionWatch {
             }
             condition = condition
                 .with(Problem::StalledLog, self.has_disk_stalled(node))
+                .with(Problem::StuckCore, log.status().has_stuck_core)
                 .with(Problem::LaggingReplica, lag >= Some(STALL_MAX))
-                .with(Problem::BrokenLink, manager.has_excluded_nodes());
+                .with(Problem::BrokenLink, manager.has_silent_nodes(node.clock.now()));
+            log.status().troubles = troubles(condition, manager);
         }
         condition.ports = RolePorts {
             sentinel: node.config.sentinel_port(),
@@ -144,6 +148,18 @@ impl ConditionWatch {
         log.status().copy_bytes_left = bytes_left.unwrap_or(0);
         self.meter.progress(reading, bytes_left?)
     }
+}
+
+/// The problems of all members that bear on who should lead, given this node's `own` condition.
+fn troubles(own: NodeCondition, manager: &ClusterManager) -> Troubles {
+    let members = manager.roster().into_iter().flat_map(|roster| roster.members());
+    let condition = |key| if key == manager.identity().key { own } else { manager.condition(key) };
+    let with = |problem| -> BTreeSet<_> {
+        let troubled = members.clone().filter(|member| condition(member.key).has(problem));
+        troubled.map(|member| member.key.into()).collect()
+    };
+    let stalled = &with(Problem::StalledLog) | &with(Problem::StuckCore);
+    Troubles { stalled, broken_links: with(Problem::BrokenLink) }
 }
 
 /// Estimates the size of one copy of all keys, from the usage of the other members and the parts of

@@ -219,6 +219,8 @@ pub(crate) fn stalled_replication(view: &ClusterView) -> Option<String> {
     let node_with = |problem| living(view).find(|it| it.condition.has(problem)).map(|it| &it.id);
     if let Some(id) = node_with(Problem::StalledLog) {
         Some(format!("the disk of node {id} does not answer"))
+    } else if let Some(id) = node_with(Problem::StuckCore) {
+        Some(format!("a core does not respond on node {id}"))
     } else if let Some(id) = node_with(Problem::BrokenLink) {
         Some(format!("node {id} cannot connect to another member"))
     } else {
