@@ -405,7 +405,9 @@ impl Succession {
         };
         let Troubles { stalled, broken_links } = &self.troubles;
         let is_sound = |node: NodeId| !stalled.contains(&node) && !broken_links.contains(&node);
-        let is_cut_off = self.cut_off_heartbeats >= CUT_OFF_HEARTBEATS;
+        // A follower that falls silent may only be paused. If it has lost this leader instead, it takes over.
+        let is_cut_off = self.cut_off_heartbeats >= CUT_OFF_HEARTBEATS
+            && self.members().iter().any(|node| replica.has_never_met(*node));
         let takes_over = |node: NodeId| match is_sound(node) {
             true => {
                 must_go
@@ -423,9 +425,9 @@ impl Succession {
         })
     }
 
-    /// The members that seem reachable, but do not follow this leader. A health check shows whether a link is broken.
+    /// The members that seem reachable, but have not come to this leader. A health check shows whether a link is broken.
     pub fn missing_followers(&self, replica: &Replica) -> impl Iterator<Item = NodeId> {
-        self.reachable_members().filter(|node| *node != self.me && !replica.is_followed_by(*node))
+        self.reachable_members().filter(|node| replica.has_never_met(*node))
     }
 
     /// The members that have left the roster, if the others follow this leader and are enough to replace them.

@@ -242,6 +242,12 @@ impl Replica {
             && (node == self.node || self.source.has_sent(node, leader.committed()))
     }
 
+    /// Whether this node leads, and `node` has neither entered its term nor begun to copy its log.
+    pub fn has_never_met(&self, node: NodeId) -> bool {
+        let Role::Leading(leader) = &self.role else { return false };
+        node != self.node && !leader.has_entered(node) && !self.source.has_subscriber(node)
+    }
+
     /// If this node is to lead, the nodes that have yet to report their logs, or are copying its own.
     pub fn awaited(&self) -> Vec<NodeId> {
         match &self.role {
