@@ -98,7 +98,7 @@ impl Engine {
             // One unit is always charged for a non-request step, even if there is none.
             let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
             // First, because a ticket that a borrowed core has served must be seen as pending here.
-            if self.router.config().core_count > 1 && session.pipeline.is_empty() {
+            if self.router.config().core_count > 1 {
                 self.borrow_for_batch(&batch, &session.pipeline, outbox);
             }
             if self.is_contended_for(session, &batch) {
@@ -410,7 +410,7 @@ impl Engine {
         out: &mut impl BoundedOutput,
         outbox: &mut impl Outbox,
     ) -> u32 {
-        if !IS_CLUSTERED && self.router.config().core_count > 1 && batch.len() > 1 {
+        if !IS_CLUSTERED && batch.len() > 1 && self.router.config().core_count > 1 {
             self.prefetch_neighbours(batch, outbox);
         }
         let mut neighbour_work = 0;

@@ -51,7 +51,7 @@ impl Engine {
         pipeline: &Pipeline,
         outbox: &mut impl Outbox,
     ) {
-        if outbox.has_other_threads() && self.storage.cluster.is_none() {
+        if outbox.has_other_threads() && pipeline.is_empty() && self.storage.cluster.is_none() {
             let is_urgent = pipeline.usual_reply_limit(usize::MAX) > LONG_REPLY_BYTES;
             self.borrow_cores(batch.iter().map(|asked| asked.owner), is_urgent, outbox);
         }

@@ -36,8 +36,8 @@ impl Items {
     #[inline]
     pub(crate) fn may_pin(&self) -> bool {
         // This core could not close the readers of other cores' pins, so it never waits for those alone.
-        self.pins.value_bytes() <= self.loans.foreign_bytes
-            || self.pins.value_bytes() < self.held_bytes_max()
+        let pinned = self.pins.value_bytes();
+        pinned == 0 || pinned < self.held_bytes_max() || pinned <= self.loans.foreign_bytes
     }
 
     pub(crate) fn pin_shortage(&self) -> usize {

@@ -81,13 +81,18 @@ impl Engine {
             _ if self.router.config().core_count == 1 => cores.push((here, UndoLog::default())),
             _ => self.list_cores(call, cores).ok_or(Obstacle::Other)?,
         }
-        // The interpreter is this core's, since it never leaves its thread. After a crash, a warm
-        // restart would therefore drop this shard too.
-        if has_borrowed(cores, outbox)
-            && cores.iter().all(|(core, _)| *core != here)
-            && (self.storage.shard.is_persistent() || !self.transactions.journal_admits())
-        {
-            return Err(Obstacle::Other);
+        if has_borrowed(cores, outbox) {
+            // With more keys, a long script could go on only by locking whole shards.
+            let has_many_keys =
+                call.command.script_keys(call.arguments).nth(COMMAND_KEYS_MAX).is_some();
+            // The interpreter is this core's, since it never leaves its thread. After a crash, a warm
+            // restart would therefore drop this shard too.
+            let is_guest = cores.iter().all(|(core, _)| *core != here);
+            let may_host =
+                !self.storage.shard.is_persistent() && self.transactions.journal_admits();
+            if has_many_keys || is_guest && !may_host {
+                return Err(Obstacle::Other);
+            }
         }
         self.admit_inline(cores, outbox)
     }
