@@ -44,7 +44,11 @@ fn run_round(simulation: &mut Simulation, clients: &mut [(Connection, Vec<Words>
 }
 
 fn serial_instructions(threads: usize) -> u64 {
-    let shape = Shape::new(3, threads).with_disk().with_replicated_log();
+    // Each shard reserves addresses for all of the memory, and valgrind has few.
+    let shape = Shape::new(3, threads)
+        .with_memory(threads as u64 * (2 << 20))
+        .with_disk()
+        .with_replicated_log();
     let mut simulation = Simulation::form(1, Shape { turn_chance: 1.0, ..shape }, None).unwrap();
     let leader = simulation.leaders()[0];
     (0..3).for_each(|node| simulation.node(node).counted_threads = 0..usize::from(node == leader));
@@ -64,8 +68,9 @@ fn instructions() {
         require!(has_tool("valgrind"), "valgrind");
         return callgrind::run_test("cost::ceiling::instructions");
     }
-    let [few, many] = [8, 64].map(serial_instructions);
-    println!("serial instructions per write: {few} on 8 threads, {many} on 64");
+    // The links of three nodes with 64 threads would need more than 20,000 descriptors.
+    let [few, many] = [8, 32].map(serial_instructions);
+    println!("serial instructions per write: {few} on 8 threads, {many} on 32");
     assert!(many <= few, "the work per write grows with the threads");
     assert!(cfg!(debug_assertions) || few <= INSTRUCTIONS_MAX);
 }
