@@ -6,7 +6,7 @@
 # builds an image with the same settings without Docker.
 
 # Tags move. For a reproducible build, pass both images by digest with --build-arg.
-ARG BUILD_IMAGE=rust:1.99.1-bookworm
+ARG BUILD_IMAGE=rust:1.100.1-bookworm
 ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian12:nonroot
 
 FROM ${BUILD_IMAGE} AS build

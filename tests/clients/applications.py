@@ -30,7 +30,7 @@ from nodes import ask, until
 
 APPS = Path(__file__).resolve().parent / "apps"
 NODE_PATH = os.environ.get("NODE_PATH", str(APPS.parents[2] / "target/ci/node/node_modules"))
-CLUSTER_FLAGS = "--replicas 3 --write-quorum 2 --read-quorum 2".split()
+CLUSTER_FLAGS = ["--replicas", "3", "--write-quorum", "2", "--read-quorum", "2"]
 PLACEMENT = {"three": ["--split-transactions", "--pinned-databases", "1"], "log": ["--pinned-databases", "all"]}
 INTERPRETERS = {".py": [sys.executable], ".js": ["node"], ".php": ["php"], ".rb": ["ruby", "-W0"]}
 SKIPPED = 77

@@ -264,7 +264,7 @@ def run_cases(run: Run, options: argparse.Namespace, seed: str, is_clustered: bo
             try:
                 with contextlib.ExitStack() as stack:
                     failures = Trial(run, case, f"{seed}/{case.number}", stack).failures()
-            except (Exception, SystemExit):
+            except (Exception, SystemExit):  # noqa: BLE001 (reported below)
                 failures = [traceback.format_exc()]
             for failure in failures:
                 print(f"FAILED with seed {seed} in {case}: {failure}", flush=True)

@@ -22,7 +22,7 @@ from nodes import start, start_with_roles, until
 (redis,) = require("redis")
 require_packages("ioredis", "redis")
 require_program("openssl", "php")
-if subprocess.run(["php", "-r", "require 'Predis/autoload.php';"], capture_output=True).returncode != 0:
+if subprocess.run(["php", "-r", "require 'Predis/autoload.php';"], capture_output=True, check=False).returncode != 0:
     print("SKIPPED: no Predis; install php-predis", flush=True)
     sys.exit(77)
 

@@ -96,7 +96,7 @@ class Memtier:
 
     def warm_up(self, seconds: float) -> None:
         """The fill has to do: memtier_benchmark's shortest timed run takes a second."""
-        self.send("--clients 1 --pipeline 256 --ratio 1:0 --key-pattern P:P -n allkeys".split(), 1)
+        self.send(["--clients", "1", "--pipeline", "256", "--ratio", "1:0", "--key-pattern", "P:P", "-n", "allkeys"], 1)
 
     def prepare(self, seconds: float) -> None:
         pass

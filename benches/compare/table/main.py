@@ -22,7 +22,15 @@ from pathlib import Path
 from generators import Generator, Memtier, OneConnection, Ringload, ValkeyBenchmark
 from measure import find_tracer, sample, system_calls
 from report import HEADER, Cell, Comparison
-from rows import ONE_CORE_AGAINST_BASELINE, ROWS, Command, Layout, LongCommand, Row, Target
+from rows import (
+    ONE_CORE_AGAINST_BASELINE,
+    ROWS,
+    Command,
+    Layout,
+    LongCommand,
+    Row,
+    Target,
+)
 from servers import CPUS, HOST, Failure, Kind, Running, Server, ask, encode, started
 
 TRACED_SECONDS = 0.2

@@ -83,8 +83,8 @@ COMMANDS = {
 }
 LIMITER = (
     "EVAL",
-    "local n = redis.call('incr', KEYS[1]) "
-    "if n == 1 then redis.call('pexpire', KEYS[1], ARGV[1]) end return n",
+    ("local n = redis.call('incr', KEYS[1]) "
+     "if n == 1 then redis.call('pexpire', KEYS[1], ARGV[1]) end return n"),
     *("1", "limit:__rand_int__", "600000"),
 )
 TRANSFER = (
@@ -161,8 +161,8 @@ FAMILIES = {
     # XCLAIM makes the entry pending again.
     "XACK": (
         "XCLAIM events workers w 0 1-1 FORCE JUSTID ; XACK events workers 1-1",
-        "EVAL redis.pcall('XADD',KEYS[1],'1-1','a',1)"
-        "redis.pcall('XGROUP','CREATE',KEYS[1],'workers',0) 1 events",
+        ("EVAL redis.pcall('XADD',KEYS[1],'1-1','a',1)"
+         "redis.pcall('XGROUP','CREATE',KEYS[1],'workers',0) 1 events"),
     ),
     "PUBLISH": ("PUBLISH channel __data__", ""),
     "SCAN": ("SCAN 0 COUNT 10", STRINGS),

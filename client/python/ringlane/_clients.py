@@ -12,7 +12,18 @@ from ._gevent import Hubs, is_patched
 from ._loop import Drivers, resolved
 from ._native import Command, Pool, Settings, prepare
 from ._types import (
-    Config, Counters, Item, Key, LoadOptions, Node, Options, ReadOptions, Seconds, Serializer, StoreOptions, V,
+    Config,
+    Counters,
+    Item,
+    Key,
+    LoadOptions,
+    Node,
+    Options,
+    ReadOptions,
+    Seconds,
+    Serializer,
+    StoreOptions,
+    V,
 )
 
 K = TypeVar("K", bound=Key)

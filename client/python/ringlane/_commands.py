@@ -5,7 +5,16 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 
 from ._native import Command, prepare
 from ._types import (
-    CounterOptions, Key, Options, ReadOptions, Seconds, Serializer, SetOptions, StoreOptions, V, WriteOptions,
+    CounterOptions,
+    Key,
+    Options,
+    ReadOptions,
+    Seconds,
+    Serializer,
+    SetOptions,
+    StoreOptions,
+    V,
+    WriteOptions,
 )
 
 # What each kind of command returns: its result, a coroutine, or the pipeline.

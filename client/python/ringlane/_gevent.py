@@ -172,7 +172,7 @@ class Hubs:
                 values: list[Any] | Exception
                 try:
                     values = loader(positions)
-                except Exception as error:
+                except Exception as error:  # noqa: BLE001 (the callers get it)
                     values = error
                 except BaseException:
                     loop.driver.cancel(call)

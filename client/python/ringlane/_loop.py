@@ -149,7 +149,7 @@ class Drivers:
                     break
                 try:
                     values = await loader(positions)
-                except Exception as error:
+                except Exception as error:  # noqa: BLE001 (the callers get it)
                     values = error
                 future = driver.loop.create_future()
                 driver.core.loaded(call, values, serializer, future)

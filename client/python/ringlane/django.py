@@ -10,7 +10,13 @@ from asgiref.sync import sync_to_async
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache  # type: ignore[import-untyped]
 
 from ._clients import Client
-from .errors import ConflictError, NotNumericError, OutOfMemoryError, TooLargeError, TransientError
+from .errors import (
+    ConflictError,
+    NotNumericError,
+    OutOfMemoryError,
+    TooLargeError,
+    TransientError,
+)
 
 # Django creates a backend for each thread and task. All of them share one pool.
 _clients: dict[str, Client[bytes]] = {}

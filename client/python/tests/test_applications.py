@@ -62,7 +62,7 @@ def test_gevent(url: str, created: str) -> None:
     if not importlib.util.find_spec("gevent"):
         unavailable("no gevent")
     command = [sys.executable, Path(__file__).with_name("under_gevent.py"), url, created]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     # The hub only prints the exceptions of its callbacks.
     assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
 

@@ -188,7 +188,7 @@ def test_a_cancelled_load_is_taken_over(url):
         await cache.set_many({str(n): str(n) for n in range(99)})
         reads = [asyncio.create_task(cache.get(str(n))) for n in range(99)]
         await asyncio.sleep(0)
-        assert all([read.cancel() for read in reads[::2]])
+        assert all(read.cancel() for read in reads[::2])
         assert await asyncio.gather(*reads[1::2]) == [b"%d" % n for n in range(1, 99, 2)]
 
     asyncio.run(main())

@@ -588,7 +588,7 @@ impl Machine {
 
     fn resolve(&mut self, member: Member, result: Result<Response>, is_current: bool) {
         let is_shared = !result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Closed);
-        self.end_flight(member, Some(&result).filter(|_| is_shared), is_current);
+        self.end_flight(member, is_shared.then_some(&result), is_current);
         self.entry(member).phase = Phase::Done(result);
     }
 

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use ringlane_harness::postgresql::Postgresql;
-use ringlane_harness::{repository, require};
+use ringlane_harness::{profile_dir, repository, require};
 
 use crate::server;
 
@@ -15,12 +15,12 @@ fn output(command: &mut Command) -> String {
 
 #[test]
 fn sessions_and_the_rate_limiter_run() {
-    let (server, test) = (server(&[]), std::env::current_exe().unwrap());
+    let server = server(&[]);
     for (name, expected) in [
         ("sessions", "ada has [\"milk\", \"tea\"]\nafter logout: None\n"),
         ("rate_limiter", "ada: 5 of 8 requests allowed\ngrace: 3 of 3 requests allowed\n"),
     ] {
-        let program = test.parent().unwrap().with_file_name("examples").join(name);
+        let program = profile_dir().join("examples").join(name);
         require!(program.exists(), "the examples: cargo test --workspace --examples --tests");
         assert_eq!(output(Command::new(program).arg(server.address().to_string())), expected);
     }

@@ -25,8 +25,7 @@ impl MicroClock {
         let least = now.as_millis().saturating_mul(1000);
         let next =
             |last: u64| if (least..least + LEAD_MAX).contains(&last) { last + 1 } else { least };
-        let last = self.0.fetch_update(Relaxed, Relaxed, |last| Some(next(last)));
-        next(last.expect("the update never fails"))
+        next(self.0.update(Relaxed, Relaxed, next))
     }
 }
 

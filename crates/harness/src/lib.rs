@@ -46,7 +46,7 @@ mod wait;
 
 pub use client::Client;
 pub use noise::{Noise, repeated};
-pub use paths::{binary, private_file, repository, scratch_dir};
+pub use paths::{binary, private_file, profile_dir, repository, scratch_dir};
 pub use ports::{free_port, free_ports, loopback};
 pub use process::{Process, full_pipe, ringlane, ringlane_by, signal};
 pub use receive::Receive;

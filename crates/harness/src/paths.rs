@@ -8,12 +8,17 @@ use std::path::{Path, PathBuf};
 /// The server under test: `RINGLANE_BINARY`, or the binary that Cargo built with this test.
 pub fn binary() -> String {
     std::env::var("RINGLANE_BINARY").unwrap_or_else(|_| {
-        // Tests are in target/PROFILE/deps, and binaries in target/PROFILE.
-        let test = std::env::current_exe().expect("the path of the test executable");
-        let path = test.parent().expect("a directory").with_file_name("ringlane");
+        let path = profile_dir().join("ringlane");
         assert!(path.exists(), "{} is missing: run the tests with --workspace", path.display());
         path.display().to_string()
     })
+}
+
+/// The directory of the binaries and examples that Cargo built with this test, such as `target/debug`.
+pub fn profile_dir() -> PathBuf {
+    // Cargo puts a test into PROFILE/build/PACKAGE/HASH/out.
+    let test = std::env::current_exe().expect("the path of the test executable");
+    test.ancestors().nth(5).expect("Cargo has built the test").to_owned()
 }
 
 /// The root directory of the repository.

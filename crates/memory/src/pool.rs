@@ -185,7 +185,7 @@ impl PagePool {
     fn take(&self, pages: u32, least: i64) -> u32 {
         let taken = |free: i64| (free - least).min(pages.into());
         let update = |free| (taken(free) > 0).then(|| free - taken(free));
-        let Ok(free) = self.free.fetch_update(Relaxed, Relaxed, update) else { return 0 };
+        let Ok(free) = self.free.try_update(Relaxed, Relaxed, update) else { return 0 };
         let [before, after] = [free, free - taken(free)].map(|it| self.level_with(it));
         if before == PoolLevel::Ample && after != PoolLevel::Ample {
             (0..self.core_count()).for_each(&self.wake);

@@ -373,7 +373,7 @@ impl Copying {
             if count % 2 == 0 && is_full && !is_repeated {
                 return (&all[..bytes], count);
             }
-            name = if count % 2 == 0 { Some(string).filter(|_| !is_repeated) } else { name };
+            name = if count % 2 == 0 { (!is_repeated).then_some(string) } else { name };
             count += 1;
         }
     }

@@ -49,7 +49,7 @@ impl Arcs {
     }
 
     fn ranges(&self) -> impl Iterator<Item = Range<u64>> {
-        self.0.chunks_exact(2).map(|pair| pair[0]..pair[1])
+        self.0.as_chunks().0.iter().map(|&[start, end]| start..end)
     }
 
     /// The points that are in both sets.
@@ -58,7 +58,8 @@ impl Arcs {
         let mut shared = Vec::new();
         for Range { start, end } in self.ranges() {
             let passed = other.0.partition_point(|bound| *bound <= start) & !1;
-            let overlapping = other.0[passed..].chunks_exact(2).take_while(|it| it[0] < end);
+            let overlapping =
+                other.0[passed..].as_chunks::<2>().0.iter().take_while(|it| it[0] < end);
             shared.extend(overlapping.flat_map(|it| [it[0].max(start), it[1].min(end)]));
         }
         Self(shared.into())

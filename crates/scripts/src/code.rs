@@ -44,8 +44,8 @@ impl LatestDigest {
 pub(crate) fn hexadecimal(hash: &sha1_smol::Sha1) -> Digest {
     let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
     let mut digits: Digest = [0; size_of::<Digest>()];
-    for (pair, byte) in digits.chunks_exact_mut(2).zip(hash.digest().bytes()) {
-        pair.copy_from_slice(&[digit(byte >> 4), digit(byte & 15)]);
+    for (pair, byte) in digits.as_chunks_mut().0.iter_mut().zip(hash.digest().bytes()) {
+        *pair = [digit(byte >> 4), digit(byte & 15)];
     }
     digits
 }

@@ -79,10 +79,7 @@ impl Shard {
         let left_out = self.replay_each(batch, is_announced, time, |shard, change| {
             let mut error = NotApplied::NoSpace;
             if let JournalRecord::Key(key, state) = change {
-                shard.limit_save_before(
-                    Some(*key).filter(|_| !matches!(state, KeyState::Gone(_))),
-                    0,
-                );
+                shard.limit_save_before((!matches!(state, KeyState::Gone(_))).then_some(*key), 0);
             }
             shard.save_before(change, time);
             let (outcome, deadline) = match *change {

@@ -6,7 +6,6 @@
 //! nothing that the stream reports, and has its own connection to the database.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use ringlane_protocol::compact::audit::{AuditQuery, RowCopy};
@@ -64,9 +63,9 @@ struct Audit<'a> {
 }
 
 /// Audits the prefixes whenever this sidecar has their stream.
-pub async fn run(shared: &Shared, follower: &Follower) -> Infallible {
+pub async fn run(shared: &Shared, follower: &Follower) -> ! {
     if !shared.config.follows_changes() || shared.config.following.audit_rows == 0 {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     let mut audit = Audit {
         shared,

@@ -26,7 +26,6 @@ mod sql;
 mod stream;
 mod tables;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,9 +64,9 @@ pub struct Follower {
 
 impl Follower {
     /// Follows the changes whenever this sidecar can have the slot.
-    pub async fn run(&self, config: &Arc<Config>) -> Infallible {
+    pub async fn run(&self, config: &Arc<Config>) -> ! {
         if !config.follows_changes() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         let mut backoff = Backoff::up_to(RESTART_MAX);
         let mut departures = config.database.primary.departures();
@@ -121,9 +120,9 @@ impl Follower {
 
 /// Keeps opening connections, since only a new one shows where a name, an address or a proxy leads
 /// now. The others [follow it](crate::primary).
-pub async fn probe(config: &Arc<Config>) -> Infallible {
+pub async fn probe(config: &Arc<Config>) -> ! {
     if !config.follows_changes() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     let pause = PROBE_PAUSE_MAX.min(config.following.lag_max / 2);
     // At most one search, since it waits for each silent host.
@@ -144,9 +143,9 @@ pub async fn probe(config: &Arc<Config>) -> Infallible {
 
 /// Keeps the publication from making the application's writes fail. It does that whether or not
 /// there is a stream, so this needs neither the slot nor a node.
-pub async fn repair(config: &Config) -> Infallible {
+pub async fn repair(config: &Config) -> ! {
     if !config.follows_changes() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     loop {
         let Err(failure) = publication::watch(config).await;

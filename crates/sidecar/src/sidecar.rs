@@ -1,7 +1,6 @@
 //! Checks the database and the nodes, then keeps two lanes running for each core of each node, and
 //! the stream of changes.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -197,7 +196,7 @@ async fn track_nodes(
     client: &Client,
     follower: &Follower,
     nodes: &mut Vec<(Partition, JoinSet<()>)>,
-) -> Infallible {
+) -> ! {
     loop {
         let current = partitions(client);
         nodes.retain(|(partition, _)| {

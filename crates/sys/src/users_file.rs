@@ -6,7 +6,6 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-use argon2::password_hash::SaltString;
 use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier};
 use serde::Deserialize;
 
@@ -183,7 +182,7 @@ fn is_hash(text: &str) -> bool {
     PasswordHash::new(text).is_ok_and(|hash| {
         // Any unauthenticated client can make the node compute this hash.
         let is_affordable = |cost: Params| cost.m_cost() <= 1 << 20 && cost.t_cost() <= 16;
-        let is_argon2 = Algorithm::try_from(hash.algorithm).is_ok();
+        let is_argon2 = Algorithm::new(hash.algorithm).is_ok();
         is_argon2 && hash.hash.is_some() && Params::try_from(&hash).is_ok_and(is_affordable)
     })
 }
@@ -196,8 +195,8 @@ pub fn hash_password(password: &[u8]) -> std::io::Result<String> {
     let mut salt = [0; 16];
     // `getrandom` never returns a partial result for so few bytes.
     rustix::rand::getrandom(&mut salt[..], rustix::rand::GetRandomFlags::empty())?;
-    let salt = SaltString::encode_b64(&salt).expect("the recommended length");
-    let hash = Argon2::default().hash_password(password, &salt).expect("default parameters");
+    let hash =
+        Argon2::default().hash_password_with_salt(password, &salt).expect("default parameters");
     Ok(hash.to_string())
 }
 

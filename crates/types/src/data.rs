@@ -212,7 +212,7 @@ impl DataWriter<'_> {
     /// Makes what has been written a [part](EncodedResp::part).
     pub fn make_part(&mut self, next: Option<u64>) {
         let next = next.map(|number| NextPart { number, holder: None });
-        self.0.splice(..0, [b'@'].into_iter().chain(NextPart::written(next)));
+        self.0.splice(..0, std::iter::once(b'@').chain(NextPart::written(next)));
     }
 
     /// Writes a line with a number. Most are lengths or counts of one or two digits.

@@ -216,7 +216,7 @@ fn long(key: &[u8], secret: &HashSecret) -> u64 {
     }
     let mut sum = head(secret, word(key, 0), word(key, 8), key.len());
     let whole = (key.len() - 1) / BLOCK;
-    for (bytes, keys) in key[BLOCK..].chunks_exact(BLOCK).zip(&secret.blocks[1..whole]) {
+    for (bytes, keys) in key[BLOCK..].as_chunks::<BLOCK>().0.iter().zip(&secret.blocks[1..whole]) {
         sum = sum.wrapping_add(product(keys, word(bytes, 0), word(bytes, 8), 0));
     }
     let last = &key[key.len() - BLOCK..];

@@ -108,10 +108,10 @@ impl Versions {
 
     fn update(&self, key: u64, change: impl Fn(Word) -> Word) -> Word {
         let word = &self.keys[key as usize];
-        let before = word.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |bits| {
-            Some(change(Word::from_bits(bits)).bits())
+        let before = word.update(Ordering::Relaxed, Ordering::Relaxed, |bits| {
+            change(Word::from_bits(bits)).bits()
         });
-        Word::from_bits(before.expect("the change is never refused"))
+        Word::from_bits(before)
     }
 }
 

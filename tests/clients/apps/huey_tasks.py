@@ -36,7 +36,7 @@ work(huey)
 equal([result.get() for result in results], [b"r" * size for size in sizes])
 equal((huey.result_count(), done), (0, []))
 
-now = datetime.datetime.now(datetime.timezone.utc).replace(tzinfo=None)
+now = datetime.datetime.now(datetime.UTC).replace(tzinfo=None)
 for number in range(DUE + 1):
     task = remind.s(number)
     task.eta = now + datetime.timedelta(seconds=number - DUE - 60 if number < DUE else 3600)

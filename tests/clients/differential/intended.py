@@ -1,5 +1,6 @@
 """The intended differences from Valkey, each with its reason. A defect does not belong here."""
 
+import itertools
 import re
 from collections.abc import Callable, Sequence
 
@@ -20,9 +21,8 @@ INVALID_ARGUMENT = re.compile(
 
 def encodings(exchange: Exchange) -> None:
     """OBJECT ENCODING: Ringlane packs collections up to other sizes, and has its own layout of strings."""
-    if exchange.name == "OBJECT ENCODING" and isinstance(exchange.expected, bytes):
-        if isinstance(exchange.actual, bytes):
-            exchange.actual = exchange.expected
+    if exchange.name == "OBJECT ENCODING" and isinstance(exchange.expected, bytes) and isinstance(exchange.actual, bytes):
+        exchange.actual = exchange.expected
 
 
 def payloads(exchange: Exchange) -> None:
@@ -139,7 +139,7 @@ def padded_weights(exchange: Exchange) -> None:
     """SORT: Redis 7.4 accepts white space before a number. Valkey does not, so both servers drop a stored result."""
     words, is_refused = exchange.words, is_a("error", exchange.expected) and not is_a("error", exchange.actual)
     if exchange.name.startswith("SORT") and is_refused and b"converted into double" in exchange.expected.value:
-        values = {option.upper(): value for option, value in zip(words[2:], words[3:])}
+        values = {option.upper(): value for option, value in itertools.pairwise(words[2:])}
         weights = exchange.valkey.call("SORT_RO", words[1], "BY", "nosort", "GET", values.get(b"BY", b"#"))
         if any(re.match(rb"\s+\d", weight or b"") for weight in weights):
             exchange.expected = exchange.actual

@@ -4,6 +4,7 @@ A rule checks the properties of the subject's reply and gives both servers the s
 just after its command, so that command is the last one of its transaction or script.
 """
 
+import itertools
 import math
 import time
 from collections.abc import Callable
@@ -117,7 +118,7 @@ def any_selection(exchange: Exchange) -> None:
         applies = exchange.has(b"ANY")
     else:
         words = exchange.words
-        is_unsorted = any(option.upper() == b"BY" and b"*" not in value for option, value in zip(words[2:], words[3:]))
+        is_unsorted = any(option.upper() == b"BY" and b"*" not in value for option, value in itertools.pairwise(words[2:]))
         applies = is_unsorted and exchange.valkey.call("TYPE", words[1]).value == b"set"
     expected, actual = exchange.expected, exchange.actual
     if applies and isinstance(expected, list) and isinstance(actual, list) and len(expected) == len(actual):

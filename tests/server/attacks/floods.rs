@@ -82,7 +82,7 @@ fn silent_binary(scene: &Scene, _: &mut Noise) {
 
 /// Lines of nearly `bytes` bytes of missing keys, which belong to one core and are sent to both.
 fn lines(scene: &Scene, bytes: usize) {
-    let letters = [b'a', b'b', b'c', b'd', b'e', b'f', b'g', b'h'];
+    let letters = *b"abcdefgh";
     for core in 0..2 {
         for letter in &letters[..2] {
             let line = [&b"get "[..], &[*letter, b' '].repeat(bytes / 2 - 64), b"z\r\n"].concat();

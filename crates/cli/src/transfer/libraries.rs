@@ -29,7 +29,7 @@ pub(crate) fn name(code: &[u8]) -> String {
 
 /// The code of each library in the reply to FUNCTION LIST WITHCODE.
 pub(super) fn listed_codes(reply: &RedisReply) -> impl Iterator<Item = &[u8]> {
-    let pairs = reply.list().iter().flat_map(|library| library.list().chunks_exact(2));
+    let pairs = reply.list().iter().flat_map(|library| library.list().as_chunks::<2>().0.iter());
     pairs.filter(|pair| pair[0].bytes() == b"library_code").map(|pair| pair[1].bytes())
 }
 

@@ -186,7 +186,7 @@ fn pages(wire: &mut Wire, key: &[u8], value_type: ValueType) -> io::Result<Resul
             }
             _ => return Err(ErrorKind::InvalidData.into()),
         };
-        let pairs = page.chunks_exact(2).map(|pair| [pair[0].bytes(), pair[1].bytes()]);
+        let pairs = page.as_chunks::<2>().0.iter().map(|pair| [pair[0].bytes(), pair[1].bytes()]);
         match value_type {
             ValueType::Hash => {
                 let new: Vec<_> = pairs.filter(|[name, _]| fields.insert(name.to_vec())).collect();

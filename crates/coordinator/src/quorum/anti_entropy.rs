@@ -512,7 +512,7 @@ fn lower_half(bits: u64) -> u64 {
     let mut left = bits;
     let mut kept = 0;
     for _ in 0..bits.count_ones().div_ceil(2) {
-        let lowest = left & left.wrapping_neg();
+        let lowest = left.isolate_lowest_one();
         kept |= lowest;
         left &= !lowest;
     }

@@ -53,8 +53,8 @@ impl Head {
         let connection = token.index | (consistency as u32) << CONNECTION_BITS;
         let mut head = [0; HEAD_BYTES];
         let words = [message_bytes as u32, connection, token.generation, sequence];
-        for (place, word) in head.chunks_exact_mut(4).zip(words) {
-            place.copy_from_slice(&word.to_le_bytes());
+        for (place, word) in head.as_chunks_mut().0.iter_mut().zip(words) {
+            *place = word.to_le_bytes();
         }
         head
     }

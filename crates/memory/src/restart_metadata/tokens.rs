@@ -33,7 +33,7 @@ impl RestartMetadata {
     /// What each slot holds that has ever been used.
     pub fn token_slots(&mut self) -> impl Iterator<Item = Option<(Owner, u64)>> {
         let used = self.get(Word::TokenSlots) as usize;
-        self.tokens().chunks_exact(SLOT_BYTES).take(used).map(|slot| {
+        self.tokens().as_chunks::<SLOT_BYTES>().0.iter().take(used).map(|slot| {
             let word = |at: usize| u64::from_le_bytes(slot.as_chunks().0[at]);
             (word(1) != 0).then(|| ((word(0), word(1)), word(2)))
         })

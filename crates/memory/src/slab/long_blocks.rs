@@ -92,7 +92,7 @@ impl Slab {
     /// The parts of a block, in order. An ordinary block has none.
     pub fn parts_of(&self, block: BlockId) -> impl Iterator<Item = ItemRef> {
         let next = |piece: &ItemRef| next_part(self.memory(), *piece);
-        let first = Some(ItemRef(block.0)).filter(|_| self.is_long_block(block));
+        let first = self.is_long_block(block).then_some(ItemRef(block.0));
         std::iter::successors(first.as_ref().and_then(next), next)
     }
 

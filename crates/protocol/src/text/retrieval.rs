@@ -190,7 +190,7 @@ mod tests {
             let text: Vec<u8> = tokens
                 .iter()
                 .flat_map(|&(spaces, bytes)| [vec![b' '; spaces], vec![b'k'; bytes]].concat())
-                .chain([b' '])
+                .chain(*b" ")
                 .collect();
             let mut checked = Checked::default();
             let mut arrived = 0;

@@ -146,7 +146,7 @@ impl Parser<'_> {
 
 /// The character that one or two `\uXXXX` stand for, and their length.
 fn escaped(text: &[u8]) -> Option<(char, usize)> {
-    let units = text.chunks_exact(6).take(2).map_while(|escape| {
+    let units = text.as_chunks::<6>().0.iter().take(2).map_while(|escape| {
         let mut digits = escape.strip_prefix(b"\\u")?.iter();
         digits.try_fold(0, |unit, &digit| Some(unit << 4 | char::from(digit).to_digit(16)? as u16))
     });

@@ -5,7 +5,6 @@
 //! startup message, and then lends the socket to the driver, which logs in as it always does.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::io;
 use std::pin::Pin;
@@ -129,8 +128,8 @@ struct NoHandshake;
 
 impl<'s> TlsConnect<Lent<'s>> for NoHandshake {
     type Stream = Lent<'s>;
-    type Error = Infallible;
-    type Future = Ready<Result<Lent<'s>, Infallible>>;
+    type Error = !;
+    type Future = Ready<Result<Lent<'s>, !>>;
 
     fn connect(self, stream: Lent<'s>) -> Self::Future {
         ready(Ok(stream))

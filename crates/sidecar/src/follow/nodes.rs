@@ -1,7 +1,6 @@
 //! Reports to the nodes which prefixes are followed, which rows have changed, and how recent that is.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
@@ -78,7 +77,7 @@ pub async fn inform(
     node: &Partition,
     core: u16,
     mut status: watch::Receiver<Status>,
-) -> Infallible {
+) -> ! {
     let mut backoff = Backoff::up_to(RECONNECT_MAX);
     let recipient = Recipient { node, core, salt: RandomState::new() };
     loop {
@@ -105,7 +104,7 @@ impl Recipient<'_> {
         &self,
         config: &Config,
         status: &mut watch::Receiver<Status>,
-    ) -> Result<Infallible, Failure> {
+    ) -> Result<!, Failure> {
         let mut link = Link::open(&config.cache, &self.node.target, self.core).await?;
         check_node(&link, config)?;
         let mut clock = report(&mut link, config, &Status::default(), None).await?;

@@ -1,6 +1,5 @@
 //! Changes the publication, so that it has the followed tables and makes no write fail.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -146,7 +145,7 @@ pub async fn publish(config: &Config, tables: Vec<String>) -> Result<(), Failure
 }
 
 /// Repairs the publication after each change of a table, until an error.
-pub async fn watch(config: &Config) -> Result<Infallible, Failure> {
+pub async fn watch(config: &Config) -> Result<!, Failure> {
     let publisher = Publisher::open(config).await?;
     loop {
         publisher.publish(Vec::new()).await?;

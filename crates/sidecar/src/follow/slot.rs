@@ -8,7 +8,6 @@
 //! The slot's own wait, for those that have begun since, has a limit and is cancelled when the
 //! sidecar gives it up.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
@@ -154,7 +153,7 @@ async fn report_wait(
     config: &Config,
     server: &Server,
     status: &watch::Sender<Status>,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     loop {
         sleep(REPORT_INTERVAL).await;
         let retained_wal_bytes = server.position().await?.retained_bytes.unwrap_or_default();

@@ -1,7 +1,6 @@
 //! One stream of changes, from its start to its first error.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -61,7 +60,7 @@ pub async fn follow(
     slot: &Slot,
     nodes: &Nodes,
     status: &watch::Sender<Status>,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     let server = Server::open(config).await?;
     let (source, tables) = slot.acquire(config, &server, status).await?;
     let spacing_max = SPACING_MAX.min(config.following.lag_max / 4);
@@ -83,7 +82,7 @@ pub async fn follow(
     }
 }
 
-async fn send(mut invalidator: Invalidator<'_>, progress: &Progress<'_>) -> Infallible {
+async fn send(mut invalidator: Invalidator<'_>, progress: &Progress<'_>) -> ! {
     loop {
         let began = Instant::now();
         let (request, is_idle) = progress.update(|it| (it.take(began), it.is_idle()));
@@ -117,7 +116,7 @@ struct Reader<'r> {
 }
 
 impl Reader<'_> {
-    async fn run(mut self) -> Result<Infallible, Failure> {
+    async fn run(mut self) -> Result<!, Failure> {
         let mut heartbeats = interval(HEARTBEAT_MAX.min(self.config.following.lag_max / 8));
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         heartbeats.tick().await;

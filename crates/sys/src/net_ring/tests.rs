@@ -152,7 +152,7 @@ fn a_receive_straight_into_memory_waits_for_all_of_it() {
     unsafe { net.recv_into(ours.as_raw_fd(), TOKEN, &mut place) };
     net.queue.submit().unwrap();
     let writer = std::thread::spawn(move || {
-        for part in [b'a', b'b'] {
+        for part in *b"ab" {
             theirs.write_all(&vec![part; 50_000]).unwrap();
         }
         theirs

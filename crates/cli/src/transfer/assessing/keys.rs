@@ -203,7 +203,7 @@ impl KeyScan {
             commands.push(&[b"MEMORY", b"USAGE", key]);
         }
         let replies = commands.ask(server.wire()?)?;
-        for (key, replies) in keys.iter().zip(replies.chunks_exact(2)) {
+        for (key, replies) in keys.iter().zip(replies.as_chunks::<2>().0.iter()) {
             let name = KeyName { database: scan.number, key };
             let Some((database, value_type)) = self.classify(&name, &replies[0]) else { continue };
             match checked(b"MEMORY USAGE", &replies[1]) {

@@ -145,7 +145,7 @@ fn part(server: &mut Server<'_>, found: &Found, count: u64) -> Refusable<(Value,
 }
 
 fn pairs(reply: &RedisReply) -> impl Iterator<Item = [&[u8]; 2]> {
-    reply.list().chunks_exact(2).map(|pair| [pair[0].bytes(), pair[1].bytes()])
+    reply.list().as_chunks::<2>().0.iter().map(|pair| [pair[0].bytes(), pair[1].bytes()])
 }
 
 /// A stream of the oldest and the newest entries, and their number.
@@ -166,7 +166,7 @@ fn both_ends(server: &mut Server<'_>, key: &[u8], wanted: u64) -> Refusable<(Val
 
 fn pending_entries(server: &mut Server<'_>, key: &[u8]) -> Refusable<u64> {
     let groups = granted!(server.ask(&[b"XINFO", b"GROUPS", key])?);
-    let fields = groups.list().iter().flat_map(|group| group.list().chunks_exact(2));
+    let fields = groups.list().iter().flat_map(|group| group.list().as_chunks::<2>().0.iter());
     let counts = fields.filter(|it| it[0].bytes() == b"pending").filter_map(|it| it[1].number());
     Ok(Ok(counts.fold(0, |all, it| all.saturating_add(it.unsigned_abs()))))
 }

@@ -39,7 +39,7 @@ pub(super) fn judge(server: &mut Server<'_>, report: &mut Report) -> io::Result<
     };
     match server.ask(&[b"CONFIG", b"GET", b"*"])? {
         Ok(reply) => {
-            let pairs = reply.list().chunks_exact(2);
+            let pairs = reply.list().as_chunks::<2>().0.iter();
             if !pairs.clone().any(|pair| pair[0].bytes() == b"port") {
                 report.not_checked(Topic::Setting, "some", "CONFIG GET shows only a selection");
             }

@@ -157,7 +157,7 @@ impl<'a> Primary<'a> {
             _ => Err(Fate::Gone),
         };
         let copies = |(keys, (info, pairs)): (&[KeyBuf], (&RedisReply, &[RedisReply]))| {
-            let items = keys.iter().zip(pairs.chunks_exact(2));
+            let items = keys.iter().zip(pairs.as_chunks::<2>().0.iter());
             let items = items.map(|(key, pair)| (key.clone(), item(key, pair))).collect();
             Ok(Copies { offset: offset_in(&info.text())?, items })
         };

@@ -111,10 +111,12 @@ fn holds(
             }
             _ => false,
         },
-        Premise::EntriesAdded { count, .. } => next().list().chunks_exact(2).any(|field| {
-            field[0].bytes() == b"entries-added"
-                && field[1].number().is_some_and(|added| added.cast_unsigned() >= count)
-        }),
+        Premise::EntriesAdded { count, .. } => {
+            next().list().as_chunks::<2>().0.iter().any(|field| {
+                field[0].bytes() == b"entries-added"
+                    && field[1].number().is_some_and(|added| added.cast_unsigned() >= count)
+            })
+        }
         Premise::PlainStrings => (0..key_count).filter(|_| next().bytes() == b"HYLL").count() == 0,
         Premise::Unattainable => false,
     }

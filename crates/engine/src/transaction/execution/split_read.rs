@@ -33,7 +33,7 @@ struct CollectedReads {
 }
 
 impl Keyspace for CollectedReads {
-    type Stop = std::convert::Infallible;
+    type Stop = !;
 
     fn context(&self) -> ProgramContext {
         self.context

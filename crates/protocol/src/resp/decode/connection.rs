@@ -148,7 +148,7 @@ impl RespDecoder {
                     if is_certified && user != DEFAULT_USER {
                         return Err(WRONG_PASSWORD.into());
                     }
-                    credentials = Some(Credentials { user, password }).filter(|_| !is_certified);
+                    credentials = (!is_certified).then_some(Credentials { user, password });
                 }
                 b"SETNAME" => {
                     name = Some(checked_name("Client", words.next().ok_or_else(refused)?)?)
