@@ -242,6 +242,13 @@ impl JournalHandle {
                 };
                 let _ = self.write(&mut writing, syncs);
             }
+            if self.shared.is_probe_due.load(Relaxed) {
+                if fsync != Fsync::No {
+                    // The next write reports a disk that fails.
+                    let _ = writing.writer.probe();
+                }
+                self.shared.is_probe_due.store(false, Relaxed);
+            }
             self.rewrite_if_due(&mut writing);
             self.await_work(writing);
         }

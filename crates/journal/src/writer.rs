@@ -180,6 +180,15 @@ impl<D: JournalDisk> JournalWriter<D> {
         Ok(())
     }
 
+    /// Waits for the disk once, without writing. Does nothing while bytes are unsynced, because the
+    /// kernel reports the failure of their sync only once.
+    pub fn probe(&mut self) -> io::Result<()> {
+        if self.is_created && self.unsynced_bytes() == 0 {
+            self.disk.sync(self.opening.number)?;
+        }
+        Ok(())
+    }
+
     /// Drops the copy of the written bytes. If the kernel loses them, the segment is damaged.
     pub fn forget_written(&mut self) {
         self.kept.drain(..self.written);

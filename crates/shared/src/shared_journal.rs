@@ -62,6 +62,8 @@ pub struct SharedJournal {
     delays: AtomicU64,
     /// The number of callers that wait for a position at which no transaction is half logged.
     holders: AtomicU32,
+    /// Whether the writer is to show that its disk responds, even if it has nothing to write.
+    pub is_probe_due: AtomicBool,
 }
 
 impl SharedJournal {
@@ -85,6 +87,7 @@ impl SharedJournal {
             is_full: AtomicBool::new(false),
             delays: AtomicU64::new(0),
             holders: AtomicU32::new(0),
+            is_probe_due: AtomicBool::new(false),
         }
     }
 
@@ -165,10 +168,11 @@ impl SharedJournal {
         self.queue.handed().saturating_sub(self.taken.load(Relaxed))
     }
 
-    /// How far the disk has come, unless it has all that it is to have by now.
+    /// How far the disk has come, if records or a probe wait for it.
     pub fn pending_position(&self) -> Option<u64> {
         let done = if self.config.fsync == Fsync::Always { &self.synced } else { &self.taken };
-        Some(done.load(Relaxed)).filter(|position| *position < self.queue.handed())
+        let position = done.load(Relaxed);
+        (position < self.queue.handed() || self.is_probe_due.load(Relaxed)).then_some(position)
     }
 
     /// Whether the writer should write `queued_bytes` now instead of waiting for more.

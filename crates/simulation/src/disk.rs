@@ -81,7 +81,11 @@ impl LogWriter {
 
     /// When [`Self::run`] has work.
     pub(crate) fn due(&self) -> Option<Duration> {
-        self.sync_at.or((self.shared.queued_bytes() > 0).then_some(Duration::ZERO))
+        self.sync_at.or(self.has_work().then_some(Duration::ZERO))
+    }
+
+    fn has_work(&self) -> bool {
+        self.shared.queued_bytes() > 0 || self.shared.is_probe_due.load(SeqCst)
     }
 
     /// Ends the sync in progress if it is due, and then writes what the cores have queued.
@@ -93,9 +97,16 @@ impl LogWriter {
         if self.sync_at.take_if(|at| *at <= now).is_some() {
             self.writer.sync().expect(SOUND);
             self.shared.synced.store(self.writer.synced(), SeqCst);
+            self.shared.is_probe_due.store(false, SeqCst);
             wake(&self.shared.awaits_sync);
         }
-        if self.sync_at.is_some() || self.shared.queued_bytes() == 0 {
+        if self.sync_at.is_some() || !self.has_work() {
+            return;
+        }
+        let synced_at = now + self.delay.min(self.delayed_until.saturating_sub(now)) + SYNC_TIME;
+        if self.shared.queued_bytes() == 0 {
+            // A probe.
+            self.sync_at = Some(synced_at);
             return;
         }
         let whole = self.writer.whole();
@@ -109,8 +120,7 @@ impl LogWriter {
             wake(&self.shared.awaits_admission);
         }
         self.writer.write().expect(SOUND);
-        let delay = self.delay.min(self.delayed_until.saturating_sub(now));
-        self.sync_at = (!is_stuck).then_some(now + delay + SYNC_TIME);
+        self.sync_at = (!is_stuck).then_some(synced_at);
     }
 }
 

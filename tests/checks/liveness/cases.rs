@@ -48,6 +48,17 @@ fn no_node_may_stop_while_the_disk_of_a_follower_hangs() {
 }
 
 #[test]
+fn an_idle_store_notices_that_the_disk_of_a_follower_hangs() {
+    let Group { simulation } = &mut store(1);
+    simulation.pass(5 * SECOND);
+    simulation.inject(Fault::HungDisk, 1, 10 * SECOND);
+    simulation.pass(7 * SECOND);
+    assert!((0..3).all(|node| !simulation.node(node).is_safe_to_stop()));
+    simulation.pass(6 * SECOND);
+    assert!((0..3).all(|node| simulation.node(node).is_safe_to_stop()));
+}
+
+#[test]
 fn a_node_that_restarts_beside_a_dead_one_brings_the_writes_that_the_survivor_has_missed() {
     let mut group = store(1);
     group.simulation.inject(Fault::Partition, 2, SECOND / 2);

@@ -2,6 +2,7 @@
 //! status needs no request to them.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::core_conditions::CoreCondition;
@@ -94,8 +95,12 @@ impl ConditionWatch {
     }
 
     fn has_disk_stalled(&mut self, node: &SharedNode) -> bool {
+        let Some(journal) = &node.journal else { return false };
         let uptime = node.clock.uptime();
-        let position = node.journal.as_ref().and_then(|journal| journal.pending_position());
+        let position = journal.pending_position();
+        if position.is_none() {
+            journal.is_probe_due.store(true, Relaxed);
+        }
         if position != self.pending.map(|(position, _)| position) {
             self.pending = position.map(|position| (position, uptime));
         }
