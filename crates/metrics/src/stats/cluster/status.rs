@@ -148,9 +148,10 @@ impl Status {
         let copy = slowest_copy(view);
         let rebalancing = copy.clone().or_else(|| view.rebalancing());
         let mut problems = problems(view);
-        // A dead or copying member explains a lag, and so does a disk.
-        if is_whole && rebalancing.is_none() && problems.is_empty() {
-            problems.extend(stalled_replication(view));
+        // A dead member explains a broken link and a lag. A copying member explains a lag.
+        if is_whole && problems.is_empty() {
+            let lag = || lagging_replica(view).filter(|_| rebalancing.is_none());
+            problems.extend(stalled_member(view).or_else(lag));
         }
         let (state, reason) = match &view.awaits {
             Some(why) => (State::Unavailable, Some(printable(why))),
@@ -216,17 +217,27 @@ fn slowest_copy(view: &ClusterView) -> Option<String> {
 
 /// Says why the log does not reach all replicas of a cluster whose members are alive and settled.
 pub(crate) fn stalled_replication(view: &ClusterView) -> Option<String> {
-    let node_with = |problem| living(view).find(|it| it.condition.has(problem)).map(|it| &it.id);
-    if let Some(id) = node_with(Problem::StalledLog) {
+    stalled_member(view).or_else(|| lagging_replica(view))
+}
+
+fn stalled_member(view: &ClusterView) -> Option<String> {
+    if let Some(id) = node_with(view, Problem::StalledLog) {
         Some(format!("the disk of node {id} does not answer"))
-    } else if let Some(id) = node_with(Problem::StuckCore) {
+    } else if let Some(id) = node_with(view, Problem::StuckCore) {
         Some(format!("a core does not respond on node {id}"))
-    } else if let Some(id) = node_with(Problem::BrokenLink) {
-        Some(format!("node {id} cannot connect to another member"))
     } else {
-        node_with(Problem::LaggingReplica)
-            .map(|id| format!("a replica does not keep up with the leader {id}"))
+        node_with(view, Problem::BrokenLink)
+            .map(|id| format!("node {id} cannot connect to another member"))
     }
+}
+
+fn lagging_replica(view: &ClusterView) -> Option<String> {
+    node_with(view, Problem::LaggingReplica)
+        .map(|id| format!("a replica does not keep up with the leader {id}"))
+}
+
+fn node_with(view: &ClusterView, problem: Problem) -> Option<&str> {
+    living(view).find(|it| it.condition.has(problem)).map(|it| &*it.id)
 }
 
 /// Describes each problem that any live member has.
