@@ -307,6 +307,7 @@ impl SnapshotWriter {
     fn describe_failure(&self, node: &Node, unsaved: Unsaved) -> String {
         let why = match unsaved {
             Unsaved::Failed(why) => why,
+            Unsaved::Interrupted => replicated::INTERRUPTED.into(),
             _ if is_one_moment(node) => {
                 "keys changed faster than their old values could be written; use a faster disk, \
                  or raise --memory"
@@ -335,9 +336,9 @@ impl SnapshotWriter {
         }
         let was_copying = node.is_copying();
         let mut outcome = self.save(node, occasion);
-        // A series of flushes, or one long transaction, may be over by now.
+        // A series of flushes, a long transaction or the move of a group may be over by now.
         for _ in 0..RETRIES {
-            if matches!(outcome, Err(Unsaved::Overrun))
+            if matches!(outcome, Err(Unsaved::Overrun | Unsaved::Interrupted))
                 && (is_one_moment(node) || node.running_log().is_some())
             {
                 outcome = self.save(node, occasion);

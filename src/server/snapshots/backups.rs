@@ -96,6 +96,7 @@ impl From<Unsaved> for Failure {
             Unsaved::Overrun => {
                 Self::transient("keys changed faster than their old values could be written")
             }
+            Unsaved::Interrupted => Self::transient(super::replicated::INTERRUPTED),
             Unsaved::NoCopy => Self::transient(NO_COPY),
             Unsaved::Failed(why) => Self::Transient(why),
         }

@@ -24,6 +24,7 @@ use ringlane_types::time::Instant;
 
 /// Why a replica has no snapshot of its keys.
 pub(super) const COPYING: &str = "the replica is copying its keys";
+pub(super) const INTERRUPTED: &str = "the replica has begun to copy or drop its keys meanwhile";
 /// The pause before each attempt at a snapshot that the write-ahead log needs.
 pub(super) const REPAIR_PAUSE: Duration = Duration::from_secs(2);
 /// How long an awaited snapshot waits for a failover to end, or for the node to catch up.
@@ -336,9 +337,7 @@ impl<'n> ReplicaSnapshot<'n> {
             }
         }
         if shared.status().discontinuities != self.discontinuities {
-            return Err(Unsaved::Failed(
-                "the replica has begun to copy or drop its keys meanwhile".into(),
-            ));
+            return Err(if node.is_copying() { Unsaved::NoCopy } else { Unsaved::Interrupted });
         }
         // A standalone node, a merge and an export read no checkpoint.
         if let Some(definitions) = checkpoint.definitions.filter(|_| !self.is_serving) {

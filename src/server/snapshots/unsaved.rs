@@ -8,6 +8,8 @@ pub(super) enum Unsaved {
     Overtaken,
     /// Keys have changed faster than their records could be written.
     Overrun,
+    /// The replica has begun to copy or drop keys meanwhile.
+    Interrupted,
     /// The node has no copy of its cluster's keys. That is no fault of the disk.
     NoCopy,
     /// Saving failed, for the given reason.
