@@ -4,6 +4,7 @@
 
 use std::net::Ipv4Addr;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
 use ringlane_harness::{loopback, wait_for};
@@ -75,4 +76,42 @@ fn nodes_that_have_all_keys_keep_them_when_a_database_is_pinned() {
     drop(mistaken);
     let cluster = form(hosts, &directory, 2, "--pinned-databases 1");
     assert_eq!(count_all(&cluster.nodes[2], ":3").ask("RENAME 1 2"), "+OK");
+}
+
+#[test]
+fn each_node_executes_the_reads_of_its_readonly_clients() {
+    let cluster = form([(); 3].map(|()| loopback()), &scratch(), 2, "");
+    assert_eq!(cluster.nodes[0].client().ask("APPEND {shop}:key value"), ":5");
+    for node in &cluster.nodes {
+        let hits = || node.client().stats()["get_hits"].parse::<u64>().unwrap();
+        let mut client = node.client();
+        assert_eq!(client.ask("READONLY"), "+OK");
+        wait_for("reads from the node's own replica", || {
+            let before = hits();
+            let is_found =
+                |_: &u64| client.ask("GET {shop}:key") == "$5" && client.line() == "value";
+            (0..20).filter(is_found).count() == 20 && hits() == before + 20
+        });
+    }
+}
+
+#[test]
+fn a_joining_node_copies_no_faster_than_its_own_rebalance_rate() {
+    let cluster = form([(); 3].map(|()| loopback()), &scratch(), 2, "");
+    let mut client = cluster.nodes[0].client();
+    (0..300).for_each(|key| client.store(&key.to_string(), &[b'v'; 40_000]));
+    let flags = "-t 1 -m 64 --replicas 3 --write-quorum 2 --read-quorum 2 --leave-timeout 0s \
+                 --rebalance-rate 1MiB";
+    let mut joining = Node::new("n3", cluster.nodes.first(), &Vec::from_iter(flags.split(' ')));
+    let mut empty_at = Instant::now();
+    joining.start();
+    wait_for("5 MB of the copy", || {
+        let asked_at = Instant::now();
+        let bytes: u64 = joining.client().stats()["bytes"].parse().unwrap();
+        if bytes == 0 {
+            empty_at = asked_at;
+        }
+        bytes >= 5_000_000
+    });
+    assert!(empty_at.elapsed() >= Duration::from_secs(2), "{:?}", empty_at.elapsed());
 }

@@ -3,6 +3,7 @@
 //! The first core runs the [`Replicator`], which has a replica, an `Applier` and a `Service` for each group. A
 //! write is acknowledged in `group/service.rs`, which releases the turns of a committed entry.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::Receiver;
@@ -17,6 +18,7 @@ use crate::shared::{LeaderReport, Order, Report, Restored, SharedReplication};
 use crate::succession::{Grouping, Succession};
 use ringlane_cluster::manager_notice::ManagerNotice;
 use ringlane_cluster::message::{Messages, is_of_log};
+use ringlane_cluster::roster::GroupTerm;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{LinkEvent, Peer};
 use ringlane_cluster_types::term::NodeId;
@@ -705,20 +707,34 @@ impl Work {
         if spare == SpareMemory::Lacking {
             self.full_members.on_refusal(cx.uptime);
         }
+        let roster = self.groups.roster().filter(|_| shares > 0).cloned();
+        let terms = roster.as_ref().map_or(&[][..], |it| it.groups());
         for group in self.groups.awake_mut() {
             group.limit_to(spare, cx);
-            let rate = copy_rate(group, cx).div_ceil(shares.max(1));
+            let rate = copy_rate(group, terms, cx).div_ceil(shares.max(1));
             // Clients wait for a copy without which no quorum exists.
             group.store_changes(group.is_open().then(|| rate.saturating_mul(shares_of(group))), cx);
         }
     }
 }
 
-/// The bytes per second that this node may send in all, as far as the copies of `group` are concerned: the lowest
-/// rate that their receivers have chosen, unless an operator has changed this node's own.
-fn copy_rate(group: &Group, cx: &GroupContext<'_, '_>) -> u64 {
+/// The bytes per second that this node may send in all, as far as the copies of `group` are concerned. A receiver
+/// that has chosen another rate than this node's divides it among its leaders, and the lowest part applies. A rate
+/// that an operator has given this node at run time overrides that.
+fn copy_rate(group: &Group, terms: &[GroupTerm], cx: &GroupContext<'_, '_>) -> u64 {
     let own = cx.config().rebalance_bytes_per_second;
-    let chosen = group.around.copies.subscribers().filter_map(|it| cx.host.copy_rate_of(it.into()));
+    let chosen = group.around.copies.subscribers().filter_map(|receiver| {
+        let rate = cx.host.copy_rate_of(receiver.into())?;
+        Some(if rate == own { own } else { rate.div_ceil(leader_count(receiver, terms)) })
+    });
     let started = || cx.host.config().cluster.as_ref().map(|it| it.rebalance_bytes_per_second);
     chosen.min().filter(|_| started() == Some(own)).unwrap_or(own)
+}
+
+/// The number of nodes that can be sending copies to `receiver`; at least 1.
+fn leader_count(receiver: NodeId, terms: &[GroupTerm]) -> u64 {
+    let terms = terms.iter().map(|it| &it.term).filter(|term| term.leader != receiver);
+    let followed =
+        terms.filter(|it| it.learner == Some(receiver) || it.members.nodes().contains(&receiver));
+    BTreeSet::from_iter(followed.map(|term| term.leader)).len().max(1) as u64
 }
