@@ -240,6 +240,22 @@ fn written_keys_obey_the_ttl_of_their_prefix() {
     wait_for("the row's value", || setup.redis(&["GET", "t:brief"]) == "theirs");
 }
 
+#[test]
+fn with_a_write_ttl_of_zero_only_loaded_rows_expire() {
+    let rest = TABLES.replace("'text'\n", "'text'\nwrite-ttl = '0s'\n");
+    let admin = Admin::new();
+    let setup = require!(Setup::start("write-ttl", "", &rest, &admin.flags()), "PostgreSQL");
+    for key in ["t:1", "b:1"] {
+        assert_eq!(setup.redis(&["SET", key, "v"]), "+OK");
+        admin.wait_until_clean();
+        assert_eq!(setup.redis(&["TTL", key]), ":-1", "{key}");
+    }
+    setup.query("INSERT INTO through VALUES ('t:2', 'loaded', 1)");
+    assert_eq!(setup.redis(&["GET", "t:2"]), "loaded");
+    let ttl: i64 = setup.redis(&["TTL", "t:2"])[1..].parse().unwrap();
+    assert!((3500..=3600).contains(&ttl), "{ttl}");
+}
+
 fn start_node(command: &mut Command) -> Server {
     let port = free_port();
     command.args(["-l", "127.0.0.1", "-p", &port.to_string(), "-t", "1", "-m", "64"]).args(BACKED);
