@@ -19,6 +19,8 @@ enum Past {
     Grown,
     /// A member has been lost with its disk, forgotten, and started again.
     Recovered,
+    /// A further node has joined, which is a spare in a store. It has led for a while, and has left.
+    GivenASpare,
     /// Each member has been stopped and started in turn.
     RollingRestart,
     PowerCut,
@@ -29,12 +31,11 @@ enum Past {
 /// Forms a cluster with a past that the `seed` chooses.
 #[track_caller]
 pub fn form(seed: u64, shape: Shape) -> Simulation {
-    use Past::{Finalized, Grown, New, PowerCut, Recovered, Restored, RollingRestart};
+    use Past::{Finalized, GivenASpare, Grown, New, PowerCut, Recovered, Restored, RollingRestart};
     let can_migrate = shape.has_groups && shape.has_disk();
+    let pasts = [New, Finalized, Grown, Recovered, GivenASpare, RollingRestart, PowerCut, Restored];
     // The checks derive other choices from the low bits.
-    let past = match [New, Finalized, Grown, Recovered, RollingRestart, PowerCut, Restored]
-        [(seed >> 32) as usize % 7]
-    {
+    let past = match pasts[(seed >> 32) as usize % pasts.len()] {
         _ if shape.replicated_log.is_none() => New,
         Finalized | Grown if !can_migrate => New,
         Restored if !shape.has_disk() => New,
@@ -75,6 +76,14 @@ impl Past {
                 simulation.forget(lost);
                 simulation.pass(SECOND);
                 simulation.start(lost);
+            }
+            Self::GivenASpare => {
+                let spare = simulation.grow();
+                settle(&mut simulation)?;
+                simulation.promote(spare);
+                simulation.pass(3 * SECOND);
+                settle(&mut simulation)?;
+                simulation.shrink()?;
             }
             Self::RollingRestart => restart_each(&mut simulation)?,
             Self::Restored => {

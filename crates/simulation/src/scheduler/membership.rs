@@ -45,6 +45,23 @@ impl Simulation {
         leaves
     }
 
+    /// Drains the last node and removes its host, which undoes [`Self::grow`].
+    ///
+    /// # Errors
+    /// If the node does not hand its keys over and exit.
+    pub fn shrink(&mut self) -> Result<(), String> {
+        let last = self.nodes.len() - 1;
+        self.leave(last);
+        self.wait_for("the last node has left", |it| {
+            let is_gone = it.nodes[last].is_none() && it.hosts[last].is_drained;
+            is_gone && it.is_healthy() && it.deliveries.values().all(|parcel| parcel.from != last)
+        })?;
+        self.deliveries.retain(|_, parcel| parcel.to != last);
+        self.nodes.pop();
+        self.hosts.pop();
+        Ok(())
+    }
+
     /// Starts the nodes again that were to leave, but have exited without handing their keys over.
     /// No other node may be down.
     pub fn recall_undrained(&mut self) {
@@ -119,12 +136,13 @@ impl Simulation {
         controls.filter_map(|it| Some(it.manager.roster()?.epoch)).max().unwrap_or(0)
     }
 
-    fn number_of(&self, node: NodeKey) -> usize {
-        (0..self.nodes.len()).find(|at| key(*at) == node).expect("a node of this world")
+    /// `None` for a host that has been [removed](Self::shrink).
+    fn number_of(&self, node: NodeKey) -> Option<usize> {
+        (0..self.nodes.len()).find(|at| key(*at) == node)
     }
 
-    fn number_at(&self, wanted: SocketAddr) -> usize {
-        (0..self.nodes.len()).find(|at| address(*at) == wanted).expect("an address of this world")
+    fn number_at(&self, wanted: SocketAddr) -> Option<usize> {
+        (0..self.nodes.len()).find(|at| address(*at) == wanted)
     }
 
     /// Runs the control executor of a node that is not paused.
@@ -230,25 +248,31 @@ impl Simulation {
         }
         match effect {
             ManagerEffect::Datagram { to, bytes } => {
-                self.post(at, self.number_at(to), Delivery::Datagram(bytes))
+                if let Some(to) = self.number_at(to) {
+                    self.post(at, to, Delivery::Datagram(bytes));
+                }
             }
             ManagerEffect::Send { to, bytes } => {
-                let to = self.number_of(to);
-                if self.manager_links.contains_key(&(at, to)) {
+                if let Some(to) = self.number_of(to)
+                    && self.manager_links.contains_key(&(at, to))
+                {
                     self.post(at, to, Delivery::Message(bytes));
                 }
             }
             ManagerEffect::AdjustClock(adjustment) => self.node(at).state.clock.adjust(adjustment),
             ManagerEffect::ProbeListener { node, .. } => {
-                self.refuse_if_down(at, self.number_of(node))
+                if let Some(other) = self.number_of(node) {
+                    self.refuse_if_down(at, other);
+                }
             }
             ManagerEffect::Link { node, address, wanted: true, .. } => {
                 self.node(at).control().dialler.want(node, address, now);
             }
             ManagerEffect::Link { node, boot, wanted: false, .. } => {
                 self.node(at).control().dialler.unwant(node);
-                let other = self.number_of(node);
-                if self.nodes[other].as_mut().is_some_and(|it| it.control().party.boot <= boot) {
+                if let Some(other) = self.number_of(node)
+                    && self.nodes[other].as_mut().is_some_and(|it| it.control().party.boot <= boot)
+                {
                     self.end_manager_link(at, other);
                 }
                 self.node(at).command_all(|| CoreCommand::Unlink(node, boot));
@@ -300,7 +324,10 @@ impl Simulation {
     }
 
     fn dial(&mut self, at: usize, dial: &Dial) {
-        let (other, now) = (self.number_at(dial.address), self.node(at).state.clock.now());
+        let now = self.node(at).state.clock.now();
+        let Some(other) = self.number_at(dial.address) else {
+            return self.node(at).control().dialler.failed(dial, now);
+        };
         let sessions = self.handshake(at, other, dial);
         self.trace(|| format!("n{at} dials n{other}, {:?}: {}", dial.link, sessions.is_some()));
         let Some(sessions) = sessions else {
