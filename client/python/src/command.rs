@@ -202,7 +202,11 @@ fn decode<'py>(
         (Shape::Statistics, _) => {
             let texts = response.reply.map_or(Reply::Nil, |it| *it).parse_array::<String>();
             let (texts, statistics) = (texts.or_raise(py)?, PyDict::new(py));
-            texts.as_chunks::<2>().0.iter().try_for_each(|pair| statistics.set_item(&pair[0], &pair[1]))?;
+            texts
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .try_for_each(|pair| statistics.set_item(&pair[0], &pair[1]))?;
             Ok(statistics.into_any())
         }
         (Shape::Reply, _) => reply(py, response.reply.map_or(Reply::Nil, |it| *it)),
