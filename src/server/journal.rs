@@ -242,13 +242,6 @@ impl JournalHandle {
                 };
                 let _ = self.write(&mut writing, syncs);
             }
-            if self.shared.is_probe_due.load(Relaxed) {
-                if fsync != Fsync::No {
-                    // The next write reports a disk that fails.
-                    let _ = writing.writer.probe();
-                }
-                self.shared.is_probe_due.store(false, Relaxed);
-            }
             self.rewrite_if_due(&mut writing);
             self.await_work(writing);
         }
@@ -353,7 +346,13 @@ impl JournalHandle {
     fn write(&self, writing: &mut Writing, syncs: bool) -> io::Result<()> {
         let (begun, writer) = (Instant::now(), &mut writing.writer);
         let is_needed = syncs && writer.unsynced_bytes() > 0;
-        let outcome = if syncs { writer.sync() } else { writer.write() };
+        let mut outcome = if syncs { writer.sync() } else { writer.write() };
+        if self.shared.is_probe_due.load(Relaxed) {
+            if self.shared.config.fsync != Fsync::No {
+                outcome = outcome.and_then(|()| writer.probe());
+            }
+            self.shared.is_probe_due.store(false, Relaxed);
+        }
         if self.shared.config.fsync == Fsync::No {
             writer.forget_written();
         }

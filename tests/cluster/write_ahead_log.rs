@@ -125,6 +125,16 @@ fn a_replica_acknowledges_only_what_is_synced_and_stops_when_its_disk_fails() {
 }
 
 #[test]
+fn an_idle_replica_stops_when_its_disk_fails() {
+    let (mut cluster, disks) = cluster("idle", "always");
+    // The node syncs its last records within this time.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    disks[2].steer("failing", true);
+    wait_for("it to stop", || cluster.nodes[2].exit_code() == Some(1));
+    wait_for("the reason", || cluster.nodes[2].log().contains("could not be written"));
+}
+
+#[test]
 fn a_replica_that_starts_on_a_full_disk_joins_when_space_returns() {
     let (mut cluster, disks) = cluster("full", "always");
     cluster.nodes[2].kill();

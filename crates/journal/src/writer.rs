@@ -184,7 +184,7 @@ impl<D: JournalDisk> JournalWriter<D> {
     /// kernel reports the failure of their sync only once.
     pub fn probe(&mut self) -> io::Result<()> {
         if self.is_created && self.unsynced_bytes() == 0 {
-            self.disk.sync(self.opening.number)?;
+            self.disk.probe(self.opening.number)?;
         }
         Ok(())
     }

@@ -255,6 +255,12 @@ impl JournalDisk for JournalDirectory {
         Ok(())
     }
 
+    fn probe(&mut self, segment: u64) -> io::Result<()> {
+        // Unlike a sync, even an empty write waits for a frozen file system.
+        self.file(segment)?.write_at(&[], 0)?;
+        self.sync(segment)
+    }
+
     fn remove(&mut self, segment: u64) -> io::Result<()> {
         fs::remove_file(self.path_of(segment))
     }
