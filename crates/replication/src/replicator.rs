@@ -266,7 +266,6 @@ impl Replicator {
         }
         status.leader = worst.succession.term().map(|it| it.leader.into());
         status.lags_since = lags_since;
-        status.has_stuck_core = self.core_watch.is_worth_reporting();
         if single.is_some() {
             status.entries_behind = worst.entries_behind();
         }

@@ -130,8 +130,6 @@ pub struct LogStatus {
     pub is_empty: bool,
     /// On the leader, since when some member has not kept up with the log.
     pub lags_since: Option<Instant>,
-    /// Whether one of its cores has had no heartbeat for some seconds.
-    pub has_stuck_core: bool,
     /// What the members have reported. The control thread writes it.
     pub troubles: crate::succession::Troubles,
     /// On the leader of a store, the entries that each member has yet to store.

@@ -59,6 +59,20 @@ fn an_idle_store_notices_that_the_disk_of_a_follower_hangs() {
 }
 
 #[test]
+fn an_idle_store_names_a_follower_whose_only_core_is_stuck() {
+    let Group { simulation } = &mut store(1);
+    simulation.inject(Fault::Stall, 1, 10 * SECOND);
+    simulation.pass(6 * SECOND);
+    for node in 0..3 {
+        assert!(!simulation.node(node).is_safe_to_stop());
+        let summary = simulation.node(node).summary().unwrap();
+        assert!(summary.ends_with("a core does not respond on node n1"), "{summary}");
+    }
+    simulation.pass(8 * SECOND);
+    assert!((0..3).all(|node| simulation.node(node).is_safe_to_stop()));
+}
+
+#[test]
 fn a_node_that_restarts_beside_a_dead_one_brings_the_writes_that_the_survivor_has_missed() {
     let mut group = store(1);
     group.simulation.inject(Fault::Partition, 2, SECOND / 2);

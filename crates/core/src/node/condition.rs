@@ -12,6 +12,7 @@ use copy_meter::{CopyMeter, Reading};
 use ringlane_cluster::manager::ClusterManager;
 use ringlane_cluster_types::node_condition::{CopyProgress, NodeCondition, Problem, RolePorts};
 use ringlane_metrics::stats::{distribution, status};
+use ringlane_replication::host::Host;
 use ringlane_replication::shared::SharedReplication;
 use ringlane_replication::succession::Troubles;
 use ringlane_ring::{Point, RING_LENGTH};
@@ -20,6 +21,8 @@ mod copy_meter;
 
 /// A disk or a replica that is behind for this long is a problem.
 const STALL_MAX: Duration = Duration::from_secs(3);
+/// So is a core that has had no heartbeat through this many reviews.
+const STUCK_REVIEWS: u32 = 2;
 
 /// Watches the condition of a cluster node.
 #[derive(Default)]
@@ -31,6 +34,9 @@ pub struct ConditionWatch {
     had_surplus: Option<bool>,
     /// The position at which the journal's disk is behind, and the uptime since which it is there.
     pending: Option<(u64, Duration)>,
+    /// The oldest heartbeat of any core, and the reviews that have found it again.
+    oldest_heartbeat: Duration,
+    stuck_reviews: u32,
     /// All groups have had a leader that serves, at some time since this node has started.
     has_served: bool,
 }
@@ -54,7 +60,7 @@ impl ConditionWatch {
             }
             condition = condition
                 .with(Problem::StalledLog, self.has_disk_stalled(node))
-                .with(Problem::StuckCore, log.status().has_stuck_core)
+                .with(Problem::StuckCore, self.has_stuck_core(node))
                 .with(Problem::LaggingReplica, lag >= Some(STALL_MAX))
                 .with(Problem::BrokenLink, manager.has_silent_nodes(node.clock.now()));
             log.status().troubles = troubles(condition, manager);
@@ -92,6 +98,15 @@ impl ConditionWatch {
                 "node {name} has not returned within --restart-wait, and is forgotten: acknowledged writes may be lost");
             node.report_to_manager(ManagerReport::Forget(absent));
         }
+    }
+
+    /// The replicator cannot report its own core. Unlike time, reviews do not pass while the process is paused.
+    fn has_stuck_core(&mut self, node: &SharedNode) -> bool {
+        let oldest = Host::oldest_heartbeat(node);
+        let has_moved = std::mem::replace(&mut self.oldest_heartbeat, oldest) != oldest;
+        let is_excused = has_moved || oldest.is_zero() || node.is_stopping();
+        self.stuck_reviews = if is_excused { 0 } else { self.stuck_reviews.saturating_add(1) };
+        self.stuck_reviews >= STUCK_REVIEWS
     }
 
     fn has_disk_stalled(&mut self, node: &SharedNode) -> bool {

@@ -20,10 +20,4 @@ impl CoreWatch {
         self.stuck_for = if has_moved { 0 } else { self.stuck_for.saturating_add(1) };
         self.stuck_for >= busy_heartbeats_max(silent_max)
     }
-
-    /// Whether the other nodes should learn of a stuck core. That takes them up to two seconds.
-    pub(crate) fn is_worth_reporting(&self) -> bool {
-        const HEARTBEATS: u32 = 8;
-        self.stuck_for >= HEARTBEATS
-    }
 }
