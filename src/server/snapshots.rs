@@ -286,6 +286,12 @@ impl SnapshotWriter {
                 Ok(())
             }
             Err(Unsaved::Overtaken) => Ok(()),
+            Err(Unsaved::Interrupted) if !is_final => {
+                // The requesters wait for the next attempt.
+                state.is_wanted |= was_wanted;
+                state.is_awaited |= is_awaited;
+                Ok(())
+            }
             Ok(_) | Err(Unsaved::NoCopy) => {
                 state.ended = state.begun;
                 state.status.failure = None;
@@ -336,9 +342,9 @@ impl SnapshotWriter {
         }
         let was_copying = node.is_copying();
         let mut outcome = self.save(node, occasion);
-        // A series of flushes, a long transaction or the move of a group may be over by now.
+        // A series of flushes, or one long transaction, may be over by now.
         for _ in 0..RETRIES {
-            if matches!(outcome, Err(Unsaved::Overrun | Unsaved::Interrupted))
+            if matches!(outcome, Err(Unsaved::Overrun))
                 && (is_one_moment(node) || node.running_log().is_some())
             {
                 outcome = self.save(node, occasion);

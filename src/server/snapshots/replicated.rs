@@ -337,7 +337,7 @@ impl<'n> ReplicaSnapshot<'n> {
             }
         }
         if shared.status().discontinuities != self.discontinuities {
-            return Err(if node.is_copying() { Unsaved::NoCopy } else { Unsaved::Interrupted });
+            return Err(Unsaved::Interrupted);
         }
         // A standalone node, a merge and an export read no checkpoint.
         if let Some(definitions) = checkpoint.definitions.filter(|_| !self.is_serving) {
