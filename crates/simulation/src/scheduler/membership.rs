@@ -233,9 +233,8 @@ impl Simulation {
         effects.into_iter().for_each(|effect| self.execute(at, effect));
     }
 
-    fn execute(&mut self, at: usize, effect: ManagerEffect) {
-        let now = self.node(at).state.clock.now();
-        if let ManagerEffect::Notice(ManagerNotice::ViewChanged(view)) = &effect {
+    fn trace_effect(&self, at: usize, effect: &ManagerEffect) {
+        if let ManagerEffect::Notice(ManagerNotice::ViewChanged(view)) = effect {
             self.trace(|| {
                 let term = format!("{:?}", view.roster().term().map(|it| &it.term));
                 let name = |text: String, it| {
@@ -246,6 +245,11 @@ impl Simulation {
         } else if matches!(effect, ManagerEffect::Link { .. } | ManagerEffect::Notice(_)) {
             self.trace(|| format!("n{at} {:.160}", format!("{effect:?}")));
         }
+    }
+
+    fn execute(&mut self, at: usize, effect: ManagerEffect) {
+        let now = self.node(at).state.clock.now();
+        self.trace_effect(at, &effect);
         match effect {
             ManagerEffect::Datagram { to, bytes } => {
                 if let Some(to) = self.number_at(to) {
