@@ -237,6 +237,7 @@ fn run_node(mut config: NodeConfig, signals: Signals, log: &LogWriter) -> Result
     // A node that is stopped while it loads saves nothing.
     let saves = matches!(keeping, Ok(Some(_)));
     let kept = keeping.and_then(|it| it.map_or(Ok(()), |it| it.join().expect("panics end it all")));
+    node.live_limits.record(&node);
     node.end();
     let _ = control.join();
     listening.end();
@@ -293,6 +294,7 @@ fn start_cores(
         warm::begin(&config, hash_seed, secret).map_err(ServerError::Memory)?;
     let other_files = preflight::files_besides_connections(core_count, &config);
     let node = Arc::new(Node::new(config, doorbells, tls, other_files, layout));
+    node.live_limits.inherit(&node);
     let ring_bytes = node.config.queues.mesh_ring_bytes as usize;
     let (meshes, lanes) = ringlane_core::mesh::build(core_count, ring_bytes, &node.host);
     let inboxes = Arc::new(Inboxes::new(core_count));
@@ -378,6 +380,9 @@ fn run_core(
     memory.into_iter().for_each(|memory| memory.finish(&mut engine, &node, &mut prefaulter));
     if node.stored.refusal().is_some() {
         return;
+    }
+    if node.settings_news() > 0 {
+        ringlane_core::setup::apply_limits(&mut engine, &node.settings());
     }
     let net = match back_end::open(&node, core) {
         Ok(net) => net,

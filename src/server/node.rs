@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicU16;
 use super::linux::Linux;
 use super::scripts;
 use super::stored_data::StoredData;
+use super::stored_data::live_limits::LiveLimits;
 use super::stored_data::recovered::Recovered;
 use super::threads::consolidation::Consolidation;
 use ringlane_cluster_types::mode::Mode;
@@ -61,6 +62,7 @@ pub struct Node {
     pub(super) loaded_databases: Box<[AtomicU16]>,
     /// The stored data that the node could not use.
     pub(super) stored: StoredData,
+    pub(super) live_limits: Arc<LiveLimits>,
     pub(super) log_sync: scripts::LogSync,
     /// Chooses the number of threads, if the cores may share threads.
     pub(super) consolidation: Option<Consolidation>,
@@ -98,6 +100,7 @@ impl Node {
             recovered,
             loaded_databases,
             stored,
+            live_limits: Arc::default(),
             log_sync,
             consolidation,
         }

@@ -11,6 +11,7 @@ use ringlane_core::node::shared_journal::POISON;
 use ringlane_sys::set_aside::{self, FileSet};
 use ringlane_sys::{log_directory, snapshot_directory};
 
+pub(crate) mod live_limits;
 pub(crate) mod recovered;
 pub(crate) mod standalone_data;
 

@@ -473,3 +473,47 @@ fn failed_copies_do_not_pile_up_in_the_write_ahead_log() {
     cluster.nodes[follower].kill();
     assert_eq!(start_all(&mut cluster), 1);
 }
+
+/// A store that has got these `limits` at run time and 300 keys of this size, after a rolling restart.
+fn restarted_with(limits: &str, bytes: usize, disks: &Disks, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::of(nodes_at(&[(); 3].map(|()| loopback()), disks, flags));
+    let mut client = cluster.nodes[0].client();
+    assert_eq!(client.ask(&format!("CONFIG SET {limits}")), "+OK");
+    for key in 0..300 {
+        assert_eq!(client.ask(&format!("SETRANGE {key} {} v", bytes - 1)), format!(":{bytes}"));
+    }
+    for at in 0..3 {
+        await_followers(&cluster);
+        assert!(cluster.nodes[at].leave().0.success());
+        cluster.nodes[at].start();
+        cluster.wait_ready();
+    }
+    assert_eq!(cluster.nodes[0].client().ask("DBSIZE"), ":300");
+    cluster
+}
+
+#[test]
+fn a_rolling_restart_evicts_nothing_under_limits_that_were_lifted_at_run_time() {
+    for storage in ["--log-dir", "--memory-dir"] {
+        let disks = Disks::in_memory(&format!("live-entries{storage}"));
+        let flags = [storage, "--max-entries", "100"];
+        let limits = "max-entries 5000 maxmemory-policy noeviction";
+        let mut cluster = restarted_with(limits, 10, &disks, &flags);
+        stop_all(&mut cluster);
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.wait_ready();
+        wait_for("the configured limit", || {
+            cluster.nodes[0].client().ask("DBSIZE")[1..].parse().is_ok_and(|it: u32| it <= 100)
+        });
+    }
+}
+
+#[test]
+fn a_node_restarts_with_more_data_than_its_configured_memory_after_that_was_raised() {
+    let disks = Disks::in_memory("live-memory");
+    let flags = ["--log-dir", "--eviction", "none", "--memory-max", "256MiB"];
+    let cluster = restarted_with("maxmemory 200mb", 300_000, &disks, &flags);
+    let file = std::fs::read_to_string(disks.of("n0") + "/live-limits").unwrap();
+    assert_eq!(file, "RLLIVE-1\nmemory 200MiB\n");
+    drop(cluster);
+}

@@ -18,6 +18,7 @@ use ringlane_types::hash::HashSecret;
 
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
+pub use crate::node::node_view::apply_limits;
 use crate::node_commands::script_facts::ScriptFacts;
 use ringlane_cluster_types::settings::MembershipSettings;
 use ringlane_engine::ScriptHost;

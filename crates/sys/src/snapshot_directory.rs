@@ -33,6 +33,8 @@ pub const LOCK: &str = "lock";
 pub const LIBRARIES: &str = "libraries";
 /// The file beside it in which a cluster node records when each library has changed.
 pub const HISTORY: &str = "library-history";
+/// The file in which a node of a store records the limits that it has got at run time.
+pub const LIVE_LIMITS: &str = "live-limits";
 /// The file that holds the checkpoint of a replica's final snapshot, until the next process serves. Without it,
 /// the node may have acknowledged entries that the snapshot lacks.
 pub const STOPPED: &str = "stopped";
@@ -59,7 +61,7 @@ const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
 /// Whether `name` is a snapshot, or a file that a node loads with its snapshots.
 pub(crate) fn is_data(name: &str) -> bool {
-    [SEED, LIMITS, MEMBERS, LIBRARIES, HISTORY, STOPPED, UNLOGGED].contains(&name)
+    [SEED, LIMITS, LIVE_LIMITS, MEMBERS, LIBRARIES, HISTORY, STOPPED, UNLOGGED].contains(&name)
         || Generation::at(name.into()).is_some()
 }
 

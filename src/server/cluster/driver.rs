@@ -209,6 +209,7 @@ impl ClusterDriver {
             state.manager.set_clocks(clocks);
             state.manager.handle(event, now, &mut effects);
             self.node.exchange_changes(&state.manager, &mut effects);
+            self.node.live_limits.review(&self.node.state, state.manager.roster().is_some());
             if state.manager.next_deadline() < before || before.is_none() {
                 self.deadline_moved();
             }

@@ -41,7 +41,8 @@ impl SnapshotWriter {
             node.recovered.check_clock(node.clock.now())?;
         }
         let Restored { manifest, number, tally, mut omissions } = restored;
-        let (config, log) = (&node.config, replayed.as_ref().map(|it| it.tally));
+        let config = &*node.settings();
+        let log = replayed.as_ref().map(|it| it.tally);
         let written = self.directory.limits();
         let misfit = Omission::of_capacity(config, written, tally, log.unwrap_or_default());
         let is_whole = manifest.is_some() && misfit.is_none();

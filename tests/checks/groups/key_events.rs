@@ -169,3 +169,15 @@ fn events_that_exceed_the_queue_of_a_link_disconnect_the_subscriber() {
     cluster.simulation.pass(2 * SECOND);
     assert_eq!(heard(&mut cluster, &mut subscriber), None);
 }
+
+#[test]
+fn events_that_are_turned_on_at_one_node_reach_the_subscribers_of_another() {
+    let mut cluster = Cluster::form(1, Cluster::shape(3, 2));
+    cluster.call(0, "CONFIG SET notify-keyspace-events KA");
+    let mut subscriber = cluster.send(2, &["PSUBSCRIBE __keyspace@0__:*"]);
+    cluster.simulation.pass(SECOND);
+    subscriber.receive(&cluster.simulation).unwrap();
+    cluster.call_all(1, (0..20).map(|key| format!("INCR {key}")));
+    cluster.simulation.pass(SECOND);
+    assert_eq!(subscriber.receive(&cluster.simulation).unwrap().len(), 20);
+}

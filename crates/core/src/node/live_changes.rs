@@ -1,5 +1,5 @@
-//! Keeps the changes that clients make at run time equal on all nodes: the users of any cluster, and the
-//! settings, pauses and ACL log of a store. What a node announces about itself travels in the same way.
+//! Keeps the changes that clients make at run time equal on all nodes: the users and keyspace events of any
+//! cluster, and the settings, pauses and ACL log of a store. What a node announces about itself travels in the same way.
 //!
 //! The thread of a command applies its change and records it in the [`Register`], under one lock. The control
 //! executor sends it over the managers' links, and the reply waits until all live nodes have confirmed it. No

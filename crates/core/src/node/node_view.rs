@@ -112,10 +112,7 @@ impl NodeView {
         let old = mem::replace(&mut self.settings, self.node.settings());
         let new = &*self.settings;
         let core = engine.config().core as usize;
-        let is_possible = engine.shard_mut().set_memory_limit(new.shard().memory_bytes);
-        assert!(is_possible, "the limit was checked");
-        engine.shard_mut().set_eviction(new.eviction, new.lfu);
-        engine.shard_mut().set_items_max(new.core_items_max(core));
+        apply_limits(engine, new);
         engine.shard_mut().set_thresholds(new.thresholds);
         engine.shard_mut().set_memcached_limit(new.item_bytes_max);
         engine.pubsub_mut().set_subscriber_limit(new.pubsub().subscriber_bytes_max);
@@ -134,6 +131,16 @@ impl NodeView {
             coordinator.reconfigure(&cluster.coordinator(core, new.core_count(), secret));
         }
     }
+}
+
+/// Gives the shard of `engine` the `settings` that decide which keys it keeps.
+pub fn apply_limits(engine: &mut Engine, settings: &Config) {
+    let core = engine.config().core as usize;
+    let shard = engine.shard_mut();
+    let is_possible = shard.set_memory_limit(settings.shard().memory_bytes);
+    assert!(is_possible, "the limit was checked");
+    shard.set_eviction(settings.eviction, settings.lfu);
+    shard.set_items_max(settings.core_items_max(core));
 }
 
 /// Makes commands and scripts that may add data fail, if the limit is too low or followers are full.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{ChangeTicket, SETTING, SOFT_LIMIT};
 use crate::node::SharedNode;
-use ringlane_config::live::{self, Assignment, LIVE, SettingChange};
+use ringlane_config::live::{self, Assignment, LIVE, LiveSetting, SettingChange};
 use ringlane_pubsub::SoftLimit;
 use ringlane_replication::host::EventSetting;
 use ringlane_shared::register::{Change, Register, Subject};
@@ -68,7 +68,7 @@ impl SharedNode {
         let (changes, _) = self.record_changes(|register| {
             let changes = self.change_own_settings(wanted, "SIGHUP")?;
             for (name, change) in self.shared_values(wanted, &changes) {
-                if name == EVENTS {
+                if name == EVENTS && self.config.mode().leads_all_keys() {
                     self.record_setting(register, name, change);
                 } else if register.overrides_file(&Subject::new(SETTING, name.as_bytes())) {
                     self.record_setting(register, name, Change { is_from_file: true, ..change });
@@ -77,6 +77,17 @@ impl SharedNode {
             Ok(changes)
         });
         changes
+    }
+
+    /// Gives a setting its configured value again, unless a client's change for all nodes is in force.
+    pub fn reset_unless_shared(&self, name: &str) {
+        let register = &self.live_changes().register;
+        if !register.overrides_file(&Subject::new(SETTING, name.as_bytes()))
+            && let Some(value) = LiveSetting::named(name).and_then(|it| it.value(&self.config))
+            && let Err(why) = self.change_own_settings(&[(name.into(), value)], "the configuration")
+        {
+            log::warn!(kind = "settings"; "cannot return to the configured {name}: {why}");
+        }
     }
 
     /// The values that other nodes must get. One that has not changed counts too: they may have been started with another.
@@ -91,8 +102,11 @@ impl SharedNode {
                 || changes.iter().any(|it| it.name == name)
         };
         let is_store = self.config.mode().leads_all_keys();
-        let shared =
-            LIVE.iter().filter(|it| is_store && live::decides_results(it.name) && is_set(it.name));
+        let is_shared = |name| match name {
+            EVENTS => self.config.cluster.is_some(),
+            _ => is_store && live::decides_results(name),
+        };
+        let shared = LIVE.iter().filter(|it| is_shared(it.name) && is_set(it.name));
         shared
             .filter_map(|it| Some((it.name, self.change_to(it.value(&settings)?.into()))))
             .collect()
