@@ -489,6 +489,7 @@ fn restarted_with(limits: &str, bytes: usize, disks: &Disks, flags: &[&str]) -> 
         cluster.wait_ready();
     }
     assert_eq!(cluster.nodes[0].client().ask("DBSIZE"), ":300");
+    assert!(!logs(&cluster).contains("set aside"));
     cluster
 }
 
@@ -512,8 +513,13 @@ fn a_rolling_restart_evicts_nothing_under_limits_that_were_lifted_at_run_time() 
 fn a_node_restarts_with_more_data_than_its_configured_memory_after_that_was_raised() {
     let disks = Disks::in_memory("live-memory");
     let flags = ["--log-dir", "--eviction", "none", "--memory-max", "256MiB"];
-    let cluster = restarted_with("maxmemory 200mb", 300_000, &disks, &flags);
+    let mut cluster = restarted_with("maxmemory 200mb", 300_000, &disks, &flags);
     let file = std::fs::read_to_string(disks.of("n0") + "/live-limits").unwrap();
     assert_eq!(file, "RLLIVE-1\nmemory 200MiB\n");
-    drop(cluster);
+    stop_all(&mut cluster);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    let mut client = cluster.nodes[0].client();
+    assert_eq!(client.ask("DBSIZE"), ":300");
+    assert!(client.info("memory").contains("maxmemory:67108864"));
 }

@@ -89,7 +89,8 @@ impl SnapshotWriter {
             let text = format!("{path} is {} s old, more than --snapshot-max-age", age.as_secs());
             return Err(Omission { cause: Cause::Skipped, text });
         }
-        let (config, begun) = (&node.config, Instant::now());
+        let config = node.settings();
+        let begun = Instant::now();
         let selection = LoadSelection::new(&manifest, config.memory_bytes, config.databases, now);
         let reading = Reading {
             node,
