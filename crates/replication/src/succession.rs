@@ -56,6 +56,8 @@ pub struct Troubles {
     pub stalled: BTreeSet<NodeId>,
     /// They cannot reach some live node, whose clients they could not serve.
     pub broken_links: BTreeSet<NodeId>,
+    /// The live nodes that this one cannot reach.
+    pub silent: BTreeSet<NodeId>,
 }
 
 /// One node's knowledge of the other nodes, from which it chooses terms.
@@ -403,11 +405,15 @@ impl Succession {
             Grouping::Single => rank(node) > rank(self.me),
             Grouping::ByRing => self.parts[0].nodes[0] == node,
         };
-        let Troubles { stalled, broken_links } = &self.troubles;
+        let Troubles { stalled, broken_links, silent } = &self.troubles;
         let is_sound = |node: NodeId| !stalled.contains(&node) && !broken_links.contains(&node);
         // A follower that falls silent may only be paused. If it has lost this leader instead, it takes over.
-        let is_cut_off = self.cut_off_heartbeats >= CUT_OFF_HEARTBEATS
-            && self.members().iter().any(|node| replica.has_never_met(*node));
+        let lacks_member = self.members().iter().any(|node| replica.has_never_met(*node));
+        // A node outside the group has clients for it too.
+        let lacks_other = self.grouping == Grouping::ByRing
+            && silent.iter().any(|node| !self.members().contains(node));
+        let is_cut_off =
+            self.cut_off_heartbeats >= CUT_OFF_HEARTBEATS && (lacks_member || lacks_other);
         let takes_over = |node: NodeId| match is_sound(node) {
             true => {
                 must_go

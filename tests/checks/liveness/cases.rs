@@ -5,9 +5,9 @@ use ringlane_simulation::{Fault, Simulation};
 use ringlane_types::key::Key;
 
 use super::clients::Clients;
-use super::{FOR_GOOD, GAP_MAX, SECOND, shape};
+use super::{FOR_GOOD, GAP_MAX, Liveness, SECOND, Setup, Step, shape};
 use crate::commands::{error_of, words};
-use crate::explore::tracer;
+use crate::explore::{Check, Report, tracer};
 use crate::groups::cluster::Cluster;
 use crate::replicas::group::Group;
 
@@ -302,6 +302,22 @@ fn the_clients_at_both_ends_of_a_broken_link_are_served() {
         let gap = clients.run(30 * SECOND, simulation).longer_than(GAP_MAX);
         assert_eq!((gap, clients.loss()), (None, None), "{fault:?}, seed {seed}");
     }
+}
+
+#[test]
+fn a_leader_hands_over_a_group_whose_clients_are_behind_its_broken_link_after_a_join() {
+    let setup = Setup {
+        seed: 10_738_203_658_430_963_100,
+        cores: 1,
+        has_groups: true,
+        fault: Fault::Cut(2),
+        victim: 2,
+        restart: Fault::Restart,
+        join_after: Some(SECOND),
+    };
+    let mut report = Report::default();
+    Liveness.run(&setup, &[Step::Restart(1)], &mut report);
+    assert!(report.failures.is_empty(), "{:?}", report.failures);
 }
 
 #[test]

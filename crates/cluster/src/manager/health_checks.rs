@@ -53,10 +53,12 @@ impl HealthChecks {
 }
 
 impl ClusterManager {
-    /// Whether a node that gossip reports alive has failed its last health check, or is late with a reply.
-    pub fn has_silent_nodes(&self, now: Instant) -> bool {
-        let is_late = |check: &Check| check.sent.is_some_and(|sent| now.since(sent) >= LATE_AFTER);
-        self.health_checks.0.values().any(|check| check.failures > 0 || is_late(check))
+    /// The nodes that gossip reports alive, but that have failed their last health check or are late with a reply.
+    pub fn silent_nodes(&self, now: Instant) -> impl Iterator<Item = NodeKey> {
+        let is_late = move |sent| now.since(sent) >= LATE_AFTER;
+        let checks = self.health_checks.0.iter();
+        let failing = checks.filter(move |(_, it)| it.failures > 0 || it.sent.is_some_and(is_late));
+        failing.map(|(node, _)| *node)
     }
 
     /// Starts to check a node that gossip has reported alive, unless it is too old to reply.

@@ -11,6 +11,7 @@ use crate::node::SharedNode;
 use copy_meter::{CopyMeter, Reading};
 use ringlane_cluster::manager::ClusterManager;
 use ringlane_cluster_types::node_condition::{CopyProgress, NodeCondition, Problem, RolePorts};
+use ringlane_cluster_types::term::NodeId;
 use ringlane_metrics::stats::{distribution, status};
 use ringlane_replication::host::Host;
 use ringlane_replication::shared::SharedReplication;
@@ -58,12 +59,14 @@ impl ConditionWatch {
             if !lags.is_empty() {
                 node.announce_lags(&lags);
             }
+            let silent =
+                BTreeSet::from_iter(manager.silent_nodes(node.clock.now()).map(NodeId::from));
             condition = condition
                 .with(Problem::StalledLog, self.has_disk_stalled(node))
                 .with(Problem::StuckCore, self.has_stuck_core(node))
                 .with(Problem::LaggingReplica, lag >= Some(STALL_MAX))
-                .with(Problem::BrokenLink, manager.has_silent_nodes(node.clock.now()));
-            log.status().troubles = troubles(condition, manager);
+                .with(Problem::BrokenLink, !silent.is_empty());
+            log.status().troubles = troubles(condition, silent, manager);
         }
         condition.ports = RolePorts {
             sentinel: node.config.sentinel_port(),
@@ -171,7 +174,7 @@ impl ConditionWatch {
 }
 
 /// The problems of all members that bear on who should lead, given this node's `own` condition.
-fn troubles(own: NodeCondition, manager: &ClusterManager) -> Troubles {
+fn troubles(own: NodeCondition, silent: BTreeSet<NodeId>, manager: &ClusterManager) -> Troubles {
     let members = manager.roster().into_iter().flat_map(|roster| roster.members());
     let condition = |key| if key == manager.identity().key { own } else { manager.condition(key) };
     let with = |problem| -> BTreeSet<_> {
@@ -179,7 +182,7 @@ fn troubles(own: NodeCondition, manager: &ClusterManager) -> Troubles {
         troubled.map(|member| member.key.into()).collect()
     };
     let stalled = &with(Problem::StalledLog) | &with(Problem::StuckCore);
-    Troubles { stalled, broken_links: with(Problem::BrokenLink) }
+    Troubles { stalled, broken_links: with(Problem::BrokenLink), silent }
 }
 
 /// Estimates the size of one copy of all keys, from the usage of the other members and the parts of
