@@ -5,7 +5,8 @@ const assert = require('assert');
 const { once } = require('events');
 const { setTimeout: sleep } = require('timers/promises');
 const { createClient } = require('redis');
-const { RedisStore } = require('connect-redis');
+// It exports only to `import`, which ignores NODE_PATH.
+const { RedisStore } = require(require.resolve('./connect-redis', { paths: require.resolve.paths('connect-redis') }));
 const { createCache } = require('cache-manager');
 const { Keyv } = require('keyv');
 const { default: KeyvRedis } = require('@keyv/redis');
@@ -14,7 +15,7 @@ async function main() {
   const url = `redis://127.0.0.1:${process.argv[2]}`;
   const client = await createClient({ url }).on('error', () => {}).connect();
   const sessions = new RedisStore({ client });
-  const cache = createCache({ stores: [new Keyv({ store: new KeyvRedis(url) })] });
+  const cache = createCache({ stores: [new Keyv({ store: new KeyvRedis(url) }).on('error', () => {})] });
   await sessions.set('one', { cookie: {}, lasting: 'yes' });
   await cache.set('lasting', 'yes');
   console.log('kill');

@@ -149,7 +149,8 @@ def require_packages(*packages):
     """The same for Node.js."""
     require_program("node")
     for package in packages:
-        found = subprocess.run(["node", "-e", f"require('{package}')"], capture_output=True)
+        exists = f"require.resolve.paths('{package}').some((it) => fs.existsSync(it + '/{package}'))"
+        found = subprocess.run(["node", "-e", f"process.exit({exists} ? 0 : 1)"], capture_output=True)
         if found.returncode != 0:
             print(f"SKIPPED: no npm package {package}; install it and point NODE_PATH there", flush=True)
             sys.exit(77)

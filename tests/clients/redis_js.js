@@ -4,7 +4,8 @@
 const assert = require('assert');
 const { createClient } = require('redis');
 const Redis = require('ioredis');
-const { RedisStore } = require('connect-redis');
+// It exports only to `import`, which ignores NODE_PATH.
+const { RedisStore } = require(require.resolve('./connect-redis', { paths: require.resolve.paths('connect-redis') }));
 const { createCache } = require('cache-manager');
 const { Keyv } = require('keyv');
 const { default: KeyvRedis } = require('@keyv/redis');
