@@ -342,7 +342,12 @@ impl Succession {
             predecessor.heartbeats >= HEARTBEATS_BEFORE_RETURN
         });
         let leader = self.term()?.leader;
-        let count = self.current.silent_heartbeats?.saturating_add(1);
+        let Some(count) = self.current.silent_heartbeats.map(|it| it.saturating_add(1)) else {
+            // No leader misses a spare, so a spare that has never heard this one judges by its own health checks.
+            let is_spare = self.grouping == Grouping::Single && !self.members().contains(&self.me);
+            self.current.is_leader_silent = is_spare && self.troubles.silent.contains(&leader);
+            return None;
+        };
         let missed_while_busy = count.saturating_mul(silent_max) / busy_heartbeats_max(silent_max);
         let missed = (count - self.current.busy_heartbeats).max(missed_while_busy);
         self.current.silent_heartbeats = Some(count);

@@ -315,8 +315,27 @@ fn a_leader_hands_over_a_group_whose_clients_are_behind_its_broken_link_after_a_
         restart: Fault::Restart,
         join_after: Some(SECOND),
     };
+    assert_endures(&setup, &[Step::Restart(1)]);
+}
+
+#[test]
+fn a_spare_is_served_after_the_lead_has_returned_to_the_node_that_it_cannot_reach() {
+    let setup = Setup {
+        seed: 15_270_508_766_792_270_297,
+        cores: 2,
+        has_groups: false,
+        fault: Fault::OneWay(1),
+        victim: 0,
+        restart: Fault::Restart,
+        join_after: None,
+    };
+    assert_endures(&setup, &[Step::Join, Step::Promote(1)]);
+}
+
+#[track_caller]
+fn assert_endures(setup: &Setup, steps: &[Step]) {
     let mut report = Report::default();
-    Liveness.run(&setup, &[Step::Restart(1)], &mut report);
+    Liveness.run(setup, steps, &mut report);
     assert!(report.failures.is_empty(), "{:?}", report.failures);
 }
 
