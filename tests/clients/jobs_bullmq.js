@@ -75,7 +75,7 @@ async function backlog() {
   for (let first = 0; first < waiting; first += 250) left.push(...(await queue.getWaiting(first, first + 249)));
   assert.deepStrictEqual(sorted([...done, ...left.map(({ data }) => data.number)]), numbers(BACKLOG + JOBS));
   await queue.obliterate();
-  const client = await queue.client;
+  const client = await queue.getBackend().client;
   assert.strictEqual(await client.exists(numbers(BACKLOG + JOBS).map((it) => queue.toKey(String(it + 1)))), 0);
 }
 

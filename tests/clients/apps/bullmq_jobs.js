@@ -38,5 +38,5 @@ run(async () => {
   assert.deepStrictEqual(reported.slice(JOBS + 4), [4, 4, 4]);
   await Promise.all(workers.map((worker) => worker.close()));
   await queue.obliterate();
-  assert.strictEqual(await (await queue.client).exists(jobs.map(({ id }) => queue.toKey(id))), 0);
+  assert.strictEqual(await (await queue.getBackend().client).exists(jobs.map(({ id }) => queue.toKey(id))), 0);
 });
