@@ -13,7 +13,7 @@ use ringlane_simulation::{Fault, Shape, Simulation};
 use crate::commands::pick;
 use crate::explore::{Case, Check, Random, Report, explore};
 
-use clients::Clients;
+use clients::{Clients, PAUSE};
 
 mod cases;
 mod clients;
@@ -39,6 +39,8 @@ struct Setup {
     restart: Fault,
     /// How long after the fault a further node joins, if one does.
     join_after: Option<Duration>,
+    /// How often each client sends a request. A case with few requests takes less time.
+    period: Duration,
 }
 
 /// An event of the cluster's past.
@@ -122,6 +124,7 @@ impl Check for Liveness {
             victim: pick(&[0, 0, 1, 2], random),
             restart: pick(&[Fault::Crash, Fault::Restart], random),
             join_after: random.random_bool(0.25).then(|| SECOND * random.random_range(0..6)),
+            period: if number / 20 % 8 == 0 { PAUSE } else { 4 * PAUSE },
         };
         let steps = (0..random.random_range(0..3)).map(|_| {
             let node = random.random_range(0..5);
@@ -144,7 +147,7 @@ impl Check for Liveness {
         report.subject = format!("{}/{set_up}", kind.split('(').next().unwrap());
         let shape = shape(3, setup.cores, setup.has_groups);
         let mut simulation = crate::past::form(setup.seed, shape);
-        let mut clients = Clients::at(&[0, 1, 2], &simulation);
+        let mut clients = Clients::with_period(setup.period, &[0, 1, 2], &simulation);
         if let Err(error) =
             steps.iter().try_for_each(|step| step.take(&mut clients, &mut simulation))
         {
@@ -177,7 +180,7 @@ fn endure(setup: &Setup, simulation: &mut Simulation, report: &mut Report) {
     // Both ends of a broken link still reach a majority.
     let is_link = matches!(fault, Fault::Cut(_) | Fault::OneWay(_));
     let served = Vec::from_iter((0..count).filter(|node| is_link || is_sound(node)));
-    let mut clients = Clients::at(&served, simulation);
+    let mut clients = Clients::with_period(setup.period, &served, simulation);
     clients.run(SECOND, simulation);
     simulation.inject(fault, victim, FOR_GOOD);
     if let Some(delay) = setup.join_after {

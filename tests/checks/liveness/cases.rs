@@ -4,7 +4,7 @@ use ringlane_protocol::resp::RedisReply::Number;
 use ringlane_simulation::{Fault, Simulation};
 use ringlane_types::key::Key;
 
-use super::clients::Clients;
+use super::clients::{Clients, PAUSE};
 use super::{FOR_GOOD, GAP_MAX, Liveness, SECOND, Setup, Step, shape};
 use crate::commands::{error_of, words};
 use crate::explore::{Check, Report, tracer};
@@ -314,6 +314,7 @@ fn a_leader_hands_over_a_group_whose_clients_are_behind_its_broken_link_after_a_
         victim: 2,
         restart: Fault::Restart,
         join_after: Some(SECOND),
+        period: PAUSE,
     };
     assert_endures(&setup, &[Step::Restart(1)]);
 }
@@ -328,6 +329,7 @@ fn a_spare_is_served_after_the_lead_has_returned_to_the_node_that_it_cannot_reac
         victim: 0,
         restart: Fault::Restart,
         join_after: None,
+        period: PAUSE,
     };
     assert_endures(&setup, &[Step::Join, Step::Promote(1)]);
 }

@@ -7,8 +7,10 @@ use ringlane_simulation::{Connection, Simulation};
 
 use crate::commands::{error_of, words};
 
-/// The pause between two requests of a client.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The shortest pause between two requests of a client.
+pub const PAUSE: Duration = Duration::from_millis(100);
+/// The bytes that a client writes for each millisecond of its period.
+const BYTES_PER_MILLISECOND: usize = 20;
 /// A client that gets no reply for this long connects again.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The clients of each node. Each has a hash tag of its own.
@@ -17,6 +19,8 @@ const CLIENTS_PER_NODE: usize = 3;
 struct Client {
     node: usize,
     tag: String,
+    /// It sends a request this often while its requests succeed, and otherwise after each [`PAUSE`].
+    period: Duration,
     connection: Option<Connection>,
     /// When the pending pipeline was sent, and its replies so far.
     sent_at: Option<Duration>,
@@ -46,7 +50,13 @@ pub struct Clients(Vec<Client>);
 
 impl Clients {
     pub fn at(nodes: &[usize], simulation: &Simulation) -> Self {
+        Self::with_period(PAUSE, nodes, simulation)
+    }
+
+    /// Clients that write as many bytes, but in one request for each `period`.
+    pub fn with_period(period: Duration, nodes: &[usize], simulation: &Simulation) -> Self {
         let client = |number: usize| Client {
+            period,
             node: nodes[number % nodes.len()],
             tag: format!("{{{number}}}"),
             connection: None,
@@ -101,9 +111,12 @@ impl Client {
         if self.connection.is_none() {
             self.connection = Connection::open(simulation, self.node, 0);
         }
-        if let Some(connection) = self.connection.as_ref().filter(|_| self.sent_at.is_none()) {
+        let rest = if self.count == 0 { Duration::ZERO } else { self.period - PAUSE };
+        let is_due = self.sent_at.is_none() && simulation.net.now() >= self.succeeded_at + rest;
+        if let Some(connection) = self.connection.as_ref().filter(|_| is_due) {
+            let bytes = BYTES_PER_MILLISECOND * self.period.as_millis() as usize;
             let commands = [
-                format!("SET {}page {}", self.tag, "x".repeat(2000)),
+                format!("SET {}page {}", self.tag, "x".repeat(bytes)),
                 format!("INCR {}count", self.tag),
                 format!("GET {}count", self.tag),
             ];
