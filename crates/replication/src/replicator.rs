@@ -211,8 +211,8 @@ impl Replicator {
         }
         single.iter_mut().for_each(SingleGroup::on_heartbeat);
         let lags_since = groups.iter_mut().filter_map(|it| it.on_heartbeat(now)).min();
-        let is_stalled =
-            self.ledger.on_heartbeat() | self.core_watch.on_heartbeat(host, silent_max);
+        let is_disk_stalled = self.ledger.on_heartbeat();
+        let is_stalled = is_disk_stalled | self.core_watch.on_heartbeat(host, silent_max);
         let is_serving = groups.iter().any(Group::is_open);
         let troubles = shared.status().troubles.clone();
         for group in groups.iter_mut() {
@@ -266,6 +266,7 @@ impl Replicator {
         }
         status.leader = worst.succession.term().map(|it| it.leader.into());
         status.lags_since = lags_since;
+        status.is_disk_stalled = is_disk_stalled;
         if single.is_some() {
             status.entries_behind = worst.entries_behind();
         }

@@ -130,6 +130,8 @@ pub struct LogStatus {
     pub is_empty: bool,
     /// On the leader, since when some member has not kept up with the log.
     pub lags_since: Option<Instant>,
+    /// The queue of the write-ahead log is full, and the disk takes nothing.
+    pub is_disk_stalled: bool,
     /// What the members have reported. The control thread writes it.
     pub troubles: crate::succession::Troubles,
     /// On the leader of a store, the entries that each member has yet to store.

@@ -361,3 +361,33 @@ fn a_node_restarts_beside_a_dead_one_that_the_newest_member_has_never_met() {
     group.simulation.pass(SECOND + GAP_MAX);
     assert_eq!(group.call_at(2, &[words("INCR count")]), Ok(vec![Number(1)]));
 }
+
+#[test]
+fn a_leader_whose_disk_hangs_is_replaced_although_a_join_wants_its_group_split() {
+    let setup = Setup {
+        seed: 7_941_299_151_205_878_724,
+        cores: 2,
+        has_groups: true,
+        fault: Fault::HungDisk,
+        victim: 0,
+        restart: Fault::Crash,
+        join_after: Some(SECOND),
+        period: PAUSE,
+    };
+    assert_endures(&setup, &[Step::Finalize(1), Step::Promote(3)]);
+}
+
+#[test]
+fn a_split_after_a_failover_does_not_wait_for_the_stuck_former_leader() {
+    let setup = Setup {
+        seed: 1_564_159_863_667_085_410,
+        cores: 2,
+        has_groups: true,
+        fault: Fault::Stall,
+        victim: 0,
+        restart: Fault::Crash,
+        join_after: Some(2 * SECOND),
+        period: PAUSE,
+    };
+    assert_endures(&setup, &[]);
+}

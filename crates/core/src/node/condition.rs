@@ -61,8 +61,9 @@ impl ConditionWatch {
             }
             let silent =
                 BTreeSet::from_iter(manager.silent_nodes(node.clock.now()).map(NodeId::from));
+            let is_disk_stalled = self.has_disk_stalled(node) || log.status().is_disk_stalled;
             condition = condition
-                .with(Problem::StalledLog, self.has_disk_stalled(node))
+                .with(Problem::StalledLog, is_disk_stalled)
                 .with(Problem::StuckCore, self.has_stuck_core(node))
                 .with(Problem::LaggingReplica, lag >= Some(STALL_MAX))
                 .with(Problem::BrokenLink, !silent.is_empty());

@@ -93,7 +93,7 @@ impl Succession {
     /// The groups into which this leader should split its own, if any. Keys that differ only in their
     /// owner stay together until the ring `is_steady`, and all members follow the log.
     pub fn split(&self, replica: &Replica, is_steady: bool) -> Option<Vec<GroupTerm>> {
-        let group = self.group().filter(|_| self.parts.len() > 1 && replica.is_serving())?;
+        let group = self.group().filter(|_| self.parts.len() > 1 && self.may_regroup(replica))?;
         let is_due =
             self.needs_split() && !self.awaits_return() || is_steady && self.is_in_place(replica);
         let current = self.members().iter().filter(|node| self.is_current(**node, replica));
@@ -106,7 +106,13 @@ impl Succession {
     /// If this leader could merge its group, the nodes of the groups with which it could.
     pub fn merges_with(&self, replica: &Replica) -> Option<&[NodeId]> {
         let [Part { nodes, .. }] = &self.parts[..] else { return None };
-        (replica.is_serving() && nodes[0] == self.me && self.is_in_place(replica)).then_some(nodes)
+        let is_ready = self.may_regroup(replica) && self.is_in_place(replica);
+        (is_ready && nodes[0] == self.me).then_some(nodes)
+    }
+
+    /// A stalled leader could not finish a regrouping, and has to be replaced instead.
+    fn may_regroup(&self, replica: &Replica) -> bool {
+        replica.is_serving() && !self.is_stalled
     }
 
     /// Whether the group has the members and quorums that it should have, and all follow the log.
@@ -115,6 +121,7 @@ impl Succession {
             && !self.is_leaving
             && self.term().map(|it| &it.members) == self.members_of(self.wanted_members()).as_ref()
             && self.members().iter().all(|node| self.is_current(*node, replica))
+            && !self.members().iter().any(|node| self.troubles.stalled.contains(node))
     }
 
     /// Whether each member that is reachable and stores the log has acknowledged all entries.
@@ -123,6 +130,7 @@ impl Succession {
             replica.is_matched_by(*node)
                 || self.reachable_boot(*node).is_none()
                 || replica.has_dropped_out(*node)
+                || self.troubles.stalled.contains(node)
         };
         replica.is_drained() && self.members().iter().all(is_done)
     }
