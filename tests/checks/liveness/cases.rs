@@ -391,3 +391,22 @@ fn a_split_after_a_failover_does_not_wait_for_the_stuck_former_leader() {
     };
     assert_endures(&setup, &[]);
 }
+
+#[test]
+fn a_removed_node_gives_up_a_roster_whose_members_have_all_restarted() {
+    let mut cluster = Cluster::form(1, Cluster::shape(3, 1).with_disk());
+    cluster.call_all(0, ["INCR count".into()]);
+    let simulation = &mut cluster.simulation;
+    // While node 1 stops, it does without node 0 for the sake of the restarted node 2.
+    simulation.inject(Fault::Partition, 0, 2 * SECOND);
+    simulation.inject(Fault::Crash, 2, SECOND / 4);
+    simulation.pass(SECOND * 3 / 4);
+    simulation.inject(Fault::Restart, 1, SECOND);
+    let is_orphaned = |it: &Simulation| {
+        let view = it.nodes[0].as_ref().unwrap().state.members().unwrap();
+        view.ring_nodes.len() == 1 && &*view.ring_nodes[0].id == "n2"
+    };
+    simulation.wait_for("node 0 has a roster of an ended process", is_orphaned).unwrap();
+    cluster.settle();
+    assert_eq!(cluster.call_all(0, ["INCR count".into()]), [Number(2)]);
+}

@@ -87,7 +87,20 @@ impl ClusterManager {
             let why = "the other members have gone on without this node before they restarted: \
                 joining them with its data";
             self.restart(why, self.freshness.recovery_metadata.clone(), now, effects);
+        } else if self.have_all_members_restarted() && !self.leaving && !self.is_router() {
+            let why = "all members have restarted since they removed this node: joining them with \
+                its data";
+            self.restart(why, self.freshness.recovery_metadata.clone(), now, effects);
         }
+    }
+
+    /// Whether no process of the roster runs any more, and none of their successors has a roster. Those
+    /// would wait for ever to join this one, on which nobody can vote.
+    fn have_all_members_restarted(&self) -> bool {
+        let has_restarted = |member: &RosterMember| {
+            self.waits(member.key) && self.known[&member.key].identity.boot > member.boot
+        };
+        self.roster().is_some_and(|roster| roster.members().iter().all(has_restarted))
     }
 
     /// Whether at most half of the members are present.
