@@ -324,7 +324,7 @@ impl Admin {
         {
             body["status"] = name.into();
             body["reason"] = reason.into();
-            passes = check == HealthCheck::Serving && view.is_filled;
+            passes = check == HealthCheck::Serving && view.is_filled && !self.has_stuck_core();
         } else if passes && self.node.provisional_writes() > 0 {
             body["status"] = "rebalancing".into();
             body["reason"] = "only this node has some writes with the consistency one".into();

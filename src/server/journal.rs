@@ -348,9 +348,7 @@ impl JournalHandle {
         let is_needed = syncs && writer.unsynced_bytes() > 0;
         let mut outcome = if syncs { writer.sync() } else { writer.write() };
         if self.shared.is_probe_due.load(Relaxed) {
-            if self.shared.config.fsync != Fsync::No {
-                outcome = outcome.and_then(|()| writer.probe());
-            }
+            outcome = outcome.and_then(|()| writer.probe(self.shared.config.fsync != Fsync::No));
             self.shared.is_probe_due.store(false, Relaxed);
         }
         if self.shared.config.fsync == Fsync::No {

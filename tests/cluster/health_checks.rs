@@ -2,9 +2,8 @@
 //! does not declare dead.
 
 use ringlane_harness::cluster::{Cluster, Node};
-use ringlane_harness::{Client, wait_for};
+use ringlane_harness::{Client, http, strace, wait_for};
 
-use crate::THREE_COPIES;
 use crate::admin::shown;
 use crate::routers::router_of;
 use crate::transactions::say;
@@ -74,18 +73,51 @@ fn a_breaker_follows_its_settings() {
     wait_for("a late reply to close the breaker", || is_served(&routers[0]));
 }
 
+fn status_of(node: &Node, page: &str) -> u16 {
+    let mut client = Client::new(std::net::TcpStream::connect(node.admin_address()).unwrap());
+    http::ask(&mut client, &format!("GET {page}"), "", b"").status
+}
+
+/// Has some `threads` hang in these system `calls`, until the result is dropped.
+fn hang(threads: &[u32], calls: &str) -> Option<ringlane_harness::Process> {
+    let inject = format!("inject={calls}:delay_enter=60s");
+    strace::attach(threads, &["-e", &format!("trace={calls}"), "-e", &inject])
+}
+
 #[test]
-fn strict_health_fails_while_a_member_is_dead() {
-    let mut nodes = vec![Node::new("a", None, &[&THREE_COPIES[..], &["--strict-health"]].concat())];
-    for id in ["b", "c"] {
-        nodes.push(Node::new(id, nodes.first(), &THREE_COPIES));
-    }
-    let mut cluster = Cluster::of(nodes);
-    let status = |node: &Node| {
-        let mut client = Client::new(std::net::TcpStream::connect(node.admin_address()).unwrap());
-        ringlane_harness::http::ask(&mut client, "GET /health", "", b"").status
+fn load_balancers_avoid_only_the_node_whose_core_is_stuck() {
+    let cluster = Cluster::form_log(3, &["--cpus", "{cpu},{cpu}", "--consolidate", "off"]);
+    let follower = &cluster.nodes[(cluster.leader() + 1) % 3];
+    let statuses = |node: &Node| ["/ready", "/health"].map(|page| status_of(node, page));
+    let are_all_ready = || cluster.nodes.iter().all(|node| statuses(node) == [200; 2]);
+    wait_for("all nodes to be ready", are_all_ready);
+    let threads = follower.process().threads("core-1");
+    let Some(strace) = hang(&threads, "io_uring_enter,epoll_pwait") else { return };
+    wait_for("the checks to fail", || statuses(follower) == [503; 2]);
+    assert_eq!(statuses(&cluster.nodes[cluster.leader()]), [200; 2]);
+    drop(strace);
+    wait_for("all nodes to be ready again", are_all_ready);
+}
+
+#[test]
+fn an_idle_node_that_never_syncs_notices_that_its_writes_hang() {
+    let data = ringlane_harness::scratch_dir("idle-without-syncs").display().to_string();
+    let mut cluster = Cluster::form_log(2, &[]);
+    let flags = "-t 1 -m 64 --replicas 3 --write-quorum 2 --read-quorum 2 --pinned-databases all \
+                 --fsync no --log-dir";
+    let flags = Vec::from_iter(flags.split(' ').chain([&*data]));
+    cluster.nodes.push(Node::new("n2", cluster.nodes.first(), &flags));
+    cluster.nodes[2].start();
+    wait_for("a safe stop", || status_of(&cluster.nodes[0], "/safe-to-stop") == 200);
+    let written = || cluster.nodes[2].client().info("persistence");
+    let size = || written().lines().find(|it| it.starts_with("aof_current_size")).map(String::from);
+    wait_for("the log to be idle", || {
+        let before = size();
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        size() == before
+    });
+    let Some(_strace) = hang(&cluster.nodes[2].process().threads("journal"), "pwrite64") else {
+        return;
     };
-    wait_for("both checks to pass", || cluster.nodes.iter().all(|node| status(node) == 200));
-    cluster.nodes[2].kill();
-    wait_for("one check to fail", || [0, 1].map(|node| status(&cluster.nodes[node])) == [503, 200]);
+    wait_for("the hazard", || status_of(&cluster.nodes[0], "/safe-to-stop") == 503);
 }

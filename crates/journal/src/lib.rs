@@ -74,9 +74,9 @@ pub trait JournalDisk {
     /// Syncs a segment. After an error, what was written since the last success has to be written again.
     fn sync(&mut self, segment: u64) -> io::Result<()>;
 
-    /// Waits for the disk as a write and a sync of this segment would, and changes nothing.
-    fn probe(&mut self, segment: u64) -> io::Result<()> {
-        self.sync(segment)
+    /// Waits as a write to this segment would, and changes nothing.
+    fn probe(&mut self, _segment: u64) -> io::Result<()> {
+        Ok(())
     }
 
     /// Removes a segment.

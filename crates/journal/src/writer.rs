@@ -180,11 +180,15 @@ impl<D: JournalDisk> JournalWriter<D> {
         Ok(())
     }
 
-    /// Waits for the disk once, without writing. Does nothing while bytes are unsynced, because the
-    /// kernel reports the failure of their sync only once.
-    pub fn probe(&mut self) -> io::Result<()> {
-        if self.is_created && self.unsynced_bytes() == 0 {
-            self.disk.probe(self.opening.number)?;
+    /// Waits for the disk as a write would, and as a sync if the log `is_synced` at all. It leaves the sync out while
+    /// bytes are unsynced, because the kernel reports the failure of their sync only once.
+    pub fn probe(&mut self, is_synced: bool) -> io::Result<()> {
+        if !self.is_created {
+            return Ok(());
+        }
+        self.disk.probe(self.opening.number)?;
+        if is_synced && self.unsynced_bytes() == 0 {
+            self.disk.sync(self.opening.number)?;
         }
         Ok(())
     }

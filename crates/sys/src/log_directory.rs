@@ -257,8 +257,7 @@ impl JournalDisk for JournalDirectory {
 
     fn probe(&mut self, segment: u64) -> io::Result<()> {
         // Unlike a sync, even an empty write waits for a frozen file system.
-        self.file(segment)?.write_at(&[], 0)?;
-        self.sync(segment)
+        self.file(segment)?.write_at(&[], 0).map(drop)
     }
 
     fn remove(&mut self, segment: u64) -> io::Result<()> {

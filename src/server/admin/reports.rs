@@ -13,6 +13,7 @@ use crate::server::control::control_mesh::StatsRequest;
 use ringlane_admin::http::{self, HttpRequest, HttpResponse, HttpStatus};
 use ringlane_cluster::view::View;
 use ringlane_cluster_types::identity::NodeKey;
+use ringlane_cluster_types::node_condition::Problem;
 use ringlane_cluster_types::status::Health;
 use ringlane_cluster_types::term::Term;
 use ringlane_config::Config;
@@ -123,11 +124,22 @@ impl Admin {
         let has_data = self.node.config.cluster.is_none()
             || self.node.members().is_some_and(|view| view.is_filled);
         let (status, name) = match self.status().0 {
+            NodeStatus::Ok if self.has_stuck_core() => (HttpStatus::Unavailable, "degraded"),
             NodeStatus::Ok if has_data => (HttpStatus::Ok, "ok"),
             NodeStatus::Ok => (HttpStatus::Unavailable, "copying"),
             other => (HttpStatus::Unavailable, other.name()),
         };
         HttpResponse { status, ..json_response(json!({ "status": name })) }
+    }
+
+    /// Whether some of this node's clients get no replies, although its control thread runs.
+    pub(super) fn has_stuck_core(&self) -> bool {
+        let Some((view, cluster)) = self.node.members().zip(self.node.config.cluster.as_ref())
+        else {
+            return false;
+        };
+        let own = view.members.iter().find(|it| *it.id == *cluster.node_id);
+        own.is_some_and(|it| it.condition.has(Problem::StuckCore))
     }
 
     /// Renders all topics, or those in `?topics=`: listing connections costs more than the rest.
