@@ -2,12 +2,12 @@
 //!
 //! `tests/checks/groups/promises.rs` has the cases that need a simulated clock or memory.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ringlane_harness::cluster::{CLUSTER_PORT, Cluster, Node};
-use ringlane_harness::{loopback, wait_for};
+use ringlane_harness::{Client, http, loopback, wait_for};
 
 use crate::node::scratch;
 
@@ -96,13 +96,15 @@ fn each_node_executes_the_reads_of_its_readonly_clients() {
 }
 
 #[test]
-fn a_joining_node_copies_no_faster_than_its_own_rebalance_rate() {
+fn a_joining_node_copies_at_its_own_rebalance_rate_and_a_save_waits_for_that() {
     let cluster = form([(); 3].map(|()| loopback()), &scratch(), 2, "");
     let mut client = cluster.nodes[0].client();
     (0..300).for_each(|key| client.store(&key.to_string(), &[b'v'; 40_000]));
     let flags = "-t 1 -m 64 --replicas 3 --write-quorum 2 --read-quorum 2 --leave-timeout 0s \
-                 --rebalance-rate 1MiB";
-    let mut joining = Node::new("n3", cluster.nodes.first(), &Vec::from_iter(flags.split(' ')));
+                 --rebalance-rate 1MiB --snapshot-dir";
+    let snapshots = scratch().display().to_string();
+    let flags = Vec::from_iter(flags.split(' ').chain([&*snapshots]));
+    let mut joining = Node::new("n3", cluster.nodes.first(), &flags);
     let mut empty_at = Instant::now();
     joining.start();
     wait_for("5 MB of the copy", || {
@@ -114,4 +116,35 @@ fn a_joining_node_copies_no_faster_than_its_own_rebalance_rate() {
         bytes >= 5_000_000
     });
     assert!(empty_at.elapsed() >= Duration::from_secs(2), "{:?}", empty_at.elapsed());
+    assert_eq!(joining.client().ask("SAVE"), "+OK");
+}
+
+#[test]
+fn with_a_read_quorum_of_1_writes_resume_after_a_graceful_stop() {
+    let flags =
+        "--replicas 2 --write-quorum 2 --read-quorum 1 --leave-timeout 0s --forget-after 4s";
+    let mut cluster = Cluster::form(3, &Vec::from_iter(flags.split(' ')));
+    let mut client = cluster.nodes[0].client();
+    (0..20).for_each(|key| client.store(&key.to_string(), b"1"));
+    cluster.nodes[2].leave();
+    for key in 0..20 {
+        wait_for("a write", || client.ask(&format!("set {{{key}}}other 0 0 1\r\nx")) == "STORED");
+        assert_eq!(cluster.nodes[1].client().ask(&format!("STRLEN {key}")), ":1");
+    }
+}
+
+#[test]
+fn strict_health_fails_while_a_member_is_dead() {
+    let hosts = [(); 3].map(|()| loopback());
+    let directory = scratch();
+    let mut all = nodes(hosts, &directory, 2, "");
+    all[0] = nodes(hosts, &directory, 2, "--strict-health").remove(0);
+    let mut cluster = Cluster::of(all);
+    let status = |node: &Node| {
+        let mut client = Client::new(TcpStream::connect(node.admin_address()).unwrap());
+        http::ask(&mut client, "GET /health", "", b"").status
+    };
+    wait_for("both checks to pass", || cluster.nodes.iter().all(|node| status(node) == 200));
+    cluster.nodes[2].kill();
+    wait_for("one check to fail", || [0, 1].map(|node| status(&cluster.nodes[node])) == [503, 200]);
 }

@@ -325,6 +325,7 @@ impl ClusterManager {
             }
             ManagerEvent::WillReturn => self.announce_return(effects),
             ManagerEvent::Leave => self.leave(now, effects),
+            ManagerEvent::ReplicasEnded => self.announce_stop(effects),
             ManagerEvent::Drained(core) => self.on_drained(core, now, effects),
             ManagerEvent::Migrated { core, stamp, stage } => {
                 self.on_core_migrated(core, stamp, stage, now, effects)

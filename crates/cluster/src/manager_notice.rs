@@ -77,6 +77,13 @@ pub enum ManagerNotice {
     },
     /// The stopped member that is expected back with its data, if any. Its groups copy nothing meanwhile.
     Awaited(Option<NodeKey>),
+    /// A node has stopped gracefully, and serves no further read.
+    Stopped {
+        /// The node.
+        node: NodeKey,
+        /// The incarnation that has stopped.
+        boot: Boot,
+    },
     /// Range transfers no longer wait for this node.
     Forgotten(ForgottenNode),
     /// The recovery metadata to save with the node's data.

@@ -90,6 +90,8 @@ pub struct Succession {
     cut_off_heartbeats: u32,
     /// The nodes of the term that an operator has declared lost.
     forgotten: BTreeSet<NodeId>,
+    /// The nodes of the term whose last known boot has stopped gracefully.
+    stopped: BTreeMap<NodeId, Boot>,
     /// The stopped node that is expected back with its data.
     awaited: Option<NodeId>,
     /// The last leader to miss more than half of the allowed heartbeats, until its next frame.
@@ -164,6 +166,7 @@ impl Succession {
             dead: BTreeMap::new(),
             excluded: BTreeSet::new(),
             forgotten: BTreeSet::new(),
+            stopped: BTreeMap::new(),
             full: BTreeSet::new(),
             troubles: Troubles::default(),
             cut_off_heartbeats: 0,
@@ -300,6 +303,7 @@ impl Succession {
             ManagerNotice::Forgotten(it) if !self.alive.contains_key(&it.node.into()) => {
                 self.forgotten.insert(it.node.into());
             }
+            ManagerNotice::Stopped { node, boot } => _ = self.stopped.insert(node.into(), boot),
             ManagerNotice::Awaited(node) => self.awaited = node.map(NodeId::from),
             ManagerNotice::Leaving { .. } => self.is_leaving = true,
             ManagerNotice::Restarted { boot, .. } => {
@@ -311,7 +315,18 @@ impl Succession {
         // Arcs that are about to be regrouped have no term, and pass these nodes on to their successors.
         if let Some(nodes) = self.term().map(Term::nodes) {
             self.forgotten.retain(|node| nodes.contains(node));
+            self.stopped.retain(|node, _| nodes.contains(node));
         }
+        // A later boot can serve reads once a roster has admitted it.
+        if let Some(view) = &self.view {
+            let admitted = |node: NodeId| view.roster().member(node.into()).map(|it| it.boot);
+            self.stopped.retain(|node, boot| admitted(*node) <= Some(*boot));
+        }
+    }
+
+    /// The nodes that serve no read before they have promised at least the roster's term.
+    pub fn stopped(&self) -> impl Iterator<Item = NodeId> {
+        self.stopped.keys().copied()
     }
 
     /// Records a new link to this `boot` of a node, or with `None` the loss of the link.

@@ -1,6 +1,8 @@
 //! What programs have relied on with the coordinators of 0.2.0 also works with groups.
 
-use ringlane_config::Fsync;
+use std::time::Duration;
+
+use ringlane_config::{ClusterConfig, Fsync};
 use ringlane_protocol::resp::RedisReply::{self, Number};
 use ringlane_simulation::Fault;
 
@@ -103,4 +105,26 @@ fn the_followers_keep_the_keys_that_are_read_on_the_leader() {
     cluster.simulation.crash(0);
     cluster.simulation.pass(3 * SECOND);
     assert_eq!(count_hits(&mut cluster), 20);
+}
+
+#[test]
+fn with_a_read_quorum_of_1_only_a_member_that_has_stopped_gracefully_is_replaced_by_itself() {
+    for (fault, is_replaced) in [(Fault::Restart, true), (Fault::Partition, false)] {
+        let mut shape = Cluster::shape(3, 1);
+        let config = shape.config.cluster.as_mut().unwrap();
+        config.replication = ClusterConfig::replication(2, 2, 1).unwrap();
+        config.leave_timeout = Duration::ZERO;
+        config.forget_after = 5 * SECOND;
+        let mut cluster = Cluster::form(1, shape);
+        let counts = || (0..20).map(|key| format!("INCR {key}"));
+        cluster.call_all(0, counts());
+        cluster.simulation.inject(fault, 2, 3600 * SECOND);
+        cluster.simulation.pass(10 * SECOND);
+        let replies = Vec::from_iter(counts().flat_map(|it| cluster.try_all(0, [it]).unwrap()));
+        assert_eq!(
+            replies.iter().all(|it| *it == Number(2)),
+            is_replaced,
+            "{fault:?}: {replies:?}"
+        );
+    }
 }

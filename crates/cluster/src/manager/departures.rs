@@ -65,6 +65,11 @@ impl ClusterManager {
         }
     }
 
+    /// Lets the other members replace this node without its promise, since it serves no more reads.
+    pub(super) fn announce_stop(&self, effects: &mut Vec<ManagerEffect>) {
+        self.send_to_all(&NodeMessage::Leave(LeaveMessage::Stopped(self.identity().boot)), effects);
+    }
+
     /// Stops waiting for a stopped member when its time is up, or the members change again, as by its return.
     pub(super) fn review_awaited(&mut self, now: Instant, effects: &mut Vec<ManagerEffect>) {
         let roster = self.consensus.roster();
@@ -185,6 +190,11 @@ impl ClusterManager {
         now: Instant,
         effects: &mut Vec<ManagerEffect>,
     ) {
+        if let LeaveMessage::Stopped(boot) = message
+            && self.known.get(&from).is_some_and(|known| known.identity.boot == boot)
+        {
+            effects.push(ManagerEffect::Notice(ManagerNotice::Stopped { node: from, boot }));
+        }
         let Some(roster) = self.roster().filter(|it| it.member(from).is_some()) else { return };
         match message {
             LeaveMessage::Stopping(boot) => drop(self.departures.stopping.insert(from, boot)),

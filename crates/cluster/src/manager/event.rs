@@ -131,6 +131,8 @@ pub enum ManagerEvent<'b> {
         /// See `Coordinator::released_epoch`.
         epoch: Option<u64>,
     },
+    /// This stopping node has ended its replicas of the log.
+    ReplicasEnded,
     /// Announce the shutdown by gossip. Nothing is sent or accepted afterwards.
     Shutdown,
 }

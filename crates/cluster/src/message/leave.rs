@@ -12,6 +12,9 @@ pub enum LeaveMessage<'b> {
     /// Between cluster managers: this boot is about to stop, and keeps its data for the next. Release 0.3.0
     /// skips this as unknown, so it needs a frame of its own.
     WillReturn(Boot),
+    /// Between cluster managers: this boot has ended its replicas, and serves no further read. It needs a frame of
+    /// its own too.
+    Stopped(Boot),
     /// Between cluster managers: an operator has removed a dead node.
     Forgotten(ForgottenNode),
     /// Asks which of the sender's records the receiver lacks.
@@ -71,6 +74,7 @@ impl<'b> LeaveMessage<'b> {
         match *self {
             Self::Stopping(boot) => put(0, &[boot.0], &[]),
             Self::WillReturn(boot) => put(6, &[boot.0], &[]),
+            Self::Stopped(boot) => put(7, &[boot.0], &[]),
             Self::Forgotten(it) => put(1, &[it.node.0, it.boot.0, it.epoch], &[]),
             Self::Offer { ticket, stamp, entries } => put(2, &[ticket, stamp], entries),
             Self::OfferReply { ticket, needed } => put(3, &[ticket], needed),
@@ -104,6 +108,7 @@ impl<'b> LeaveMessage<'b> {
                 is_released: reader.u8()? == 1,
             },
             6 => Self::WillReturn(Boot(reader.u64()?)),
+            7 => Self::Stopped(Boot(reader.u64()?)),
             _ => return Err(CodecError::Unknown),
         })
     }
@@ -119,6 +124,7 @@ mod tests {
         for message in [
             LeaveMessage::Stopping(Boot(1)),
             LeaveMessage::WillReturn(Boot(1)),
+            LeaveMessage::Stopped(Boot(1)),
             LeaveMessage::Forgotten(ForgottenNode { node: NodeKey(1), boot: Boot(2), epoch: 3 }),
             LeaveMessage::Offer { ticket: 1, stamp: 2, entries: b"entries" },
             LeaveMessage::OfferReply { ticket: 1, needed: &[0, 1] },

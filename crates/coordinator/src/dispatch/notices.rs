@@ -79,7 +79,7 @@ impl Coordinator {
             ManagerNotice::FreshnessWatermark(recovery_metadata) => {
                 self.replica.set_recovery_metadata(recovery_metadata)
             }
-            ManagerNotice::Awaited(_) => {}
+            ManagerNotice::Awaited(_) | ManagerNotice::Stopped { .. } => {}
             ManagerNotice::Migration(stage) => self.on_migration_stage(stage, turn.now),
             ManagerNotice::Flushed(flushed) => self.flush(&flushed, turn),
             ManagerNotice::DelayedFlushes(flushes) => self.delayed_flushes.learn(&flushes),

@@ -5,7 +5,7 @@
 //! above all their bounds therefore has it. That log may come from any replica, and a replica that
 //! is in the middle of a copy still counts with its bound.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::progress::Progress;
 use ringlane_cluster_types::position::Position;
@@ -18,6 +18,8 @@ pub(crate) struct Election {
     /// The number of the last request to each node. An earlier process may have replied to the others.
     requests: BTreeMap<NodeId, u64>,
     reports: BTreeMap<NodeId, Progress>,
+    /// The nodes that serve no read of an earlier term, although they have not replied.
+    stopped: BTreeSet<NodeId>,
     has_given_up: bool,
     /// Every other leader has been fenced under the former members already.
     has_no_rival: bool,
@@ -44,6 +46,7 @@ impl Election {
             term,
             requests: BTreeMap::new(),
             reports: BTreeMap::new(),
+            stopped: BTreeSet::new(),
             has_given_up: false,
             has_no_rival,
         }
@@ -85,6 +88,13 @@ impl Election {
         is_current
     }
 
+    /// Records nodes that have stopped. True if any is new.
+    pub(crate) fn add_stopped(&mut self, nodes: impl Iterator<Item = NodeId>) -> bool {
+        let count = self.stopped.len();
+        self.stopped.extend(nodes);
+        self.stopped.len() > count
+    }
+
     /// Records that the leader cannot get the chosen log. True the first time.
     pub(crate) fn give_up(&mut self) -> bool {
         !std::mem::replace(&mut self.has_given_up, true)
@@ -100,10 +110,12 @@ impl Election {
             report => report.copied(),
         };
         let promises = Vec::from_iter(fenced.nodes().iter().filter_map(report_of));
+        let ends_reads = |node: &&NodeId| report_of(node).is_some() || self.stopped.contains(node);
+        let fenced_readers = fenced.nodes().iter().filter(ends_reads).count();
         // The new members' quorums need not meet those of a former leader's reads.
         if self.term.former.is_some()
             && !self.has_no_rival
-            && promises.len() < fenced.intersecting(fenced.read_quorum())
+            && fenced_readers < fenced.intersecting(fenced.read_quorum())
         {
             return None;
         }
@@ -181,6 +193,27 @@ mod tests {
         assert_eq!(choice(log, &[fallback(7), fallback(6)], &[]), Some((Some(1), true)));
         assert_eq!(choice(fallback(5), &[log, fallback(5)], &[]), Some((Some(1), true)));
         assert_eq!(choice(fallback(5), &[fallback(5); 2], &[]), Some((Some(0), true)));
+    }
+
+    #[test]
+    fn a_stopped_member_need_not_promise_but_a_loss_waits_for_its_log() {
+        let members = |last| Members::new([0, last].map(NodeId).into(), 2, 1);
+        let term = Term {
+            number: 2,
+            leader: NodeId(0),
+            members: members(2).unwrap(),
+            former: members(1),
+            forgotten: Vec::new(),
+            learner: None,
+        };
+        let mut election = Election::new(term, false);
+        let request = election.next_request(NodeId(2)).unwrap();
+        election.on_promise(NodeId(2), request, Progress::LOST);
+        let complete = progress(Some(5), Some(5));
+        assert_eq!(election.choose(complete), None);
+        election.add_stopped([NodeId(1)].into_iter());
+        assert!(election.choose(complete).is_some_and(|it| !it.is_lossy));
+        assert_eq!(election.choose(progress(Some(5), None)), None);
     }
 
     #[test]

@@ -401,6 +401,15 @@ impl Replica {
         }
     }
 
+    /// Lets an election do without the promises of `nodes`, as far as it needs those only to end their reads.
+    pub fn on_stopped(&mut self, nodes: impl Iterator<Item = NodeId>, effects: &mut impl Effects) {
+        if let Role::Electing(election) = &mut self.role
+            && election.add_stopped(nodes)
+        {
+            self.elect(effects);
+        }
+    }
+
     /// Handles a message of another replica.
     pub fn on_message(&mut self, from: NodeId, message: &Message<'_>, effects: &mut impl Effects) {
         if message.term < self.promised {

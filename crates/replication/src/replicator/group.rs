@@ -301,7 +301,8 @@ impl Group {
 
     pub(crate) fn on_notice(&mut self, notice: &ManagerNotice) {
         self.succession.on_notice(notice);
-        self.has_new_roster |= matches!(notice, ManagerNotice::ViewChanged(_));
+        self.has_new_roster |=
+            matches!(notice, ManagerNotice::ViewChanged(_) | ManagerNotice::Stopped { .. });
         if matches!(notice, ManagerNotice::Restarted { .. }) || self.succession.is_regrouped() {
             self.outdate();
         }
@@ -358,7 +359,9 @@ impl Group {
                 !(is_executing && replica.is_deposed_by(term)),
                 "StopBeforeSteppingDown: a term deposes no leader that executes"
             );
-            replica.on_term(term, &mut self.around.with(cx.post, cx.cores));
+            let effects = &mut self.around.with(cx.post, cx.cores);
+            replica.on_term(term, effects);
+            replica.on_stopped(self.succession.stopped(), effects);
             assert!(replica.promised() >= term.number, "PromisesGrow: the term is promised");
         }
         self.has_new_roster = false;

@@ -177,6 +177,9 @@ impl Simulation {
             && (is_stopping || !control.manager.is_needed())
             && self.has_closed_clients(at)
         {
+            if self.node(at).state.has_ended_lone_reads() == Some(true) {
+                self.manage(at, ManagerEvent::ReplicasEnded);
+            }
             self.manage(at, ManagerEvent::Shutdown);
             self.crash(at);
         }
