@@ -77,6 +77,10 @@ fn a_majority_goes_on_after_a_crash_of_all_nodes_only_with_a_restart_wait() {
         cluster.simulation.pass(22 * SECOND);
         assert!(error_of(&cluster.try_all(0, ["GET 0".into()]).unwrap()[0]).is_some());
         cluster.simulation.pass(15 * SECOND);
+        for node in (0..2).filter(|_| wait.is_none()) {
+            let summary = cluster.simulation.node(node).summary().unwrap();
+            assert!(summary.contains("for n2: start each"), "{summary}");
+        }
         for key in 0..if wait.is_some() { 20 } else { 1 } {
             let reply = cluster.try_all(1, [format!("INCR {key}")]).unwrap().remove(0);
             assert_eq!(reply == Number(2), wait.is_some(), "{reply:?}");

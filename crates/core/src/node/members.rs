@@ -4,7 +4,7 @@
 //! address and cores in handshakes rather than in gossip, whose datagrams are short and repeat
 //! everything to all nodes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -132,10 +132,14 @@ fn describe_outage(
     let is_dead = |key: &NodeKey| member(*key).is_none_or(|it| it.health == Health::Dead);
     let dead = Vec::from_iter(awaited.iter().copied().filter(is_dead));
     let roster = manager.roster().map_or(&[][..], |roster| roster.members());
-    let lost = Vec::from_iter(roster.iter().map(|it| it.key).filter(is_dead));
+    let mut lost = BTreeSet::from_iter(roster.iter().map(|it| it.key).filter(is_dead));
     let alive = roster.len() - lost.len();
     let quorum = replication.larger_quorum().into();
     let is_whole = lost.is_empty() && alive >= replication.replicas().into();
+    // After a restart of all nodes, the roster lacks a replica that has not returned.
+    let groups = manager.roster().into_iter().flat_map(|roster| roster.groups());
+    lost.extend(groups.flat_map(|it| it.term.nodes()).map(NodeKey::from).filter(is_dead));
+    let lost = Vec::from_iter(lost);
     match leader.filter(|it| !is_dead(it)).map(name) {
         None => {
             let members = MemberCounts { alive, all: roster.len(), quorum };

@@ -15,12 +15,14 @@ use ringlane_cluster::view::View;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::keys::{AuthKey, Keyring, RotationRound};
 use ringlane_cluster_types::quorum::Replication;
+use ringlane_config::Fsync;
 use ringlane_core::node::members;
 use ringlane_ring::WEIGHT_MAX;
 use ringlane_shard::Eviction;
 use ringlane_sys::secret_file;
 use ringlane_types::log_limiter::LogKind;
 
+const FINALIZED: &str = "the upgrade is finalized: nodes of the older release cannot join";
 /// Longest wait for the members to decide; a deferred change takes effect later.
 const DECISION_WAIT: Duration = Duration::from_secs(3);
 
@@ -110,7 +112,11 @@ impl ClusterDriver {
         or(self.mesh.until(is_finalized), tasks::sleep(DECISION_WAIT)).await;
         self.is_migration_awaited.set(is_migrating());
         match is_finalized() {
-            true => Ok("the upgrade is finalized: nodes of the older release cannot join".into()),
+            true if has_migration && self.needs_restart_wait() => Ok(format!(
+                "{FINALIZED}. After a crash of all nodes, the cluster now waits for each of them: \
+                 --restart-wait 20s lets a majority go on as before"
+            )),
+            true => Ok(FINALIZED.into()),
             false if is_migrating() => Err(STILL_COMPARING.into()),
             false if has_migration => {
                 Err("the comparison of the replicas was cancelled, and nothing has \
@@ -123,6 +129,14 @@ impl ClusterDriver {
                     .into())
             }
         }
+    }
+
+    /// Whether a restart after a crash of all nodes would wait for a missing one without a limit.
+    fn needs_restart_wait(&self) -> bool {
+        let config = &self.node.config;
+        config.is_persistent()
+            && config.later.restart_wait.is_none()
+            && config.journal.as_ref().is_none_or(|it| it.fsync != Fsync::Always)
     }
 
     async fn forget(self: &Rc<Self>, node: &str, is_forced: bool) -> Result<String, String> {
