@@ -181,3 +181,21 @@ fn events_that_are_turned_on_at_one_node_reach_the_subscribers_of_another() {
     cluster.simulation.pass(SECOND);
     assert_eq!(subscriber.receive(&cluster.simulation).unwrap().len(), 20);
 }
+
+#[test]
+fn a_key_that_any_replica_of_a_cache_evicts_is_announced() {
+    let mut shape = Shape::new(3, 1).with_memory(4 << 20);
+    shape.config.cluster.as_mut().unwrap().replication =
+        ClusterConfig::replication(2, 1, 1).unwrap();
+    let mut cluster = Cluster::form(1, shape);
+    let mut subscriber = Connection::open(&mut cluster.simulation, 0, 0).unwrap();
+    for command in ["CONFIG SET notify-keyspace-events Ee", "SUBSCRIBE __keyevent@0__:evicted"] {
+        subscriber.call(&mut cluster.simulation, &[words(command)]).unwrap();
+    }
+    (0..1000).for_each(|key| _ = cluster.call_all(key % 3, [format!("SETRANGE {key} 9999 x")]));
+    cluster.simulation.pass(SECOND / 10);
+    let cores = cluster.simulation.nodes.iter().flatten().flat_map(|node| node.cores());
+    let evictions: u64 = cores.map(|core| core.engine().shard().counters().evictions).sum();
+    assert!(evictions > 100);
+    assert_eq!(subscriber.receive(&cluster.simulation).unwrap().len() as u64, evictions);
+}

@@ -1,6 +1,6 @@
 //! Lets a subscriber on any node hear each keyspace event of the cluster once.
 //!
-//! One core is the *source* of each change: the one that has executed the request, or for an expiry or eviction
+//! One core is the *source* of each change: the one that has executed the request, or for an expiry
 //! that of the key's first replica. A core with subscribers listens to all cores of the other nodes, and renews that
 //! regularly. Its subscribers are disconnected whenever they may have missed an event.
 

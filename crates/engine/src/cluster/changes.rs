@@ -104,12 +104,13 @@ impl Engine {
     }
 }
 
-/// Whether this node, and no other, announces a change of `key`.
+/// Whether this node announces a change of `key`. No other does, except that each replica of a cache evicts by itself.
 fn is_source(coordinator: &Coordinator, key: Key<'_>, cause: Cause) -> bool {
     match cause {
         Cause::Client => true,
         // A leader stores the writes that members have taken without a quorum.
         Cause::Replica => coordinator.mode().routes_by_group() && !coordinator.follows(key),
+        Cause::Eviction if !coordinator.mode().routes_by_group() => true,
         Cause::Expiry | Cause::Eviction => coordinator.is_first_replica(key),
     }
 }
