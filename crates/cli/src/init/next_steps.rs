@@ -12,9 +12,9 @@ use super::plan::{Plan, Ports, Purpose};
 pub(super) fn after_create(plan: &Plan, dir: &Path) -> String {
     let (count, first) = (plan.hosts.len(), &plan.hosts[0]);
     let what = match (plan.purpose, plan.is_cluster()) {
-        (Purpose::Cache, false) => "a cache on one node".into(),
+        (Purpose::Cache, false) => "a single node without persistence".into(),
         (Purpose::Cache, true) => format!("a cache on {count} nodes"),
-        (Purpose::Store, false) => "a store on one node".into(),
+        (Purpose::Store, false) => "a single node with persistence".into(),
         (Purpose::ShardedStore, _) => format!("a sharded store on {count} nodes"),
         (Purpose::Store, true) => format!("a store on {count} nodes"),
     };
