@@ -294,7 +294,7 @@ fn start_cores(
         warm::begin(&config, hash_seed, secret).map_err(ServerError::Memory)?;
     let other_files = preflight::files_besides_connections(core_count, &config);
     let node = Arc::new(Node::new(config, doorbells, tls, other_files, layout));
-    node.live_limits.inherit(&node);
+    node.live_limits.inherit(&node.state).map_err(ServerError::Snapshot)?;
     let ring_bytes = node.config.queues.mesh_ring_bytes as usize;
     let (meshes, lanes) = ringlane_core::mesh::build(core_count, ring_bytes, &node.host);
     let inboxes = Arc::new(Inboxes::new(core_count));

@@ -62,7 +62,7 @@ pub struct Node {
     pub(super) loaded_databases: Box<[AtomicU16]>,
     /// The stored data that the node could not use.
     pub(super) stored: StoredData,
-    pub(super) live_limits: Arc<LiveLimits>,
+    pub(super) live_limits: LiveLimits,
     pub(super) log_sync: scripts::LogSync,
     /// Chooses the number of threads, if the cores may share threads.
     pub(super) consolidation: Option<Consolidation>,
@@ -100,7 +100,7 @@ impl Node {
             recovered,
             loaded_databases,
             stored,
-            live_limits: Arc::default(),
+            live_limits: LiveLimits::default(),
             log_sync,
             consolidation,
         }

@@ -523,3 +523,31 @@ fn a_node_restarts_with_more_data_than_its_configured_memory_after_that_was_rais
     assert_eq!(client.ask("DBSIZE"), ":300");
     assert!(client.info("memory").contains("maxmemory:67108864"));
 }
+
+#[test]
+fn a_change_of_limits_is_stored_on_all_nodes_before_its_reply_or_is_an_error() {
+    let disks = Disks::in_memory("stored-limits");
+    let mut cluster = Cluster::of(nodes_at(&[(); 4].map(|()| loopback()), &disks, &["--log-dir"]));
+    let file = |node: usize| disks.of(&format!("n{node}")) + "/live-limits";
+    let mut clients = [0, 1].map(|node| cluster.nodes[node].client());
+    assert_eq!(clients[0].ask("CONFIG SET max-entries 5000"), "+OK");
+    for node in 0..4 {
+        assert_eq!(std::fs::read_to_string(file(node)).unwrap(), "RLLIVE-1\nmax-entries 5000\n");
+    }
+
+    std::fs::remove_file(file(1)).unwrap();
+    std::fs::create_dir(file(1)).unwrap();
+    for (client, who) in clients.iter_mut().zip(["but node n1 cannot", "but cannot"]) {
+        let reply = client.ask("CONFIG SET max-entries 6000");
+        assert!(reply.contains(who) && reply.contains("may evict keys"), "{reply}");
+        assert_eq!(client.ask("CONFIG SET default-ttl 600"), "+OK");
+    }
+    cluster.nodes[1].kill();
+    cluster.nodes[1].start();
+    cluster.wait_ready();
+    assert!(cluster.nodes[1].log().contains("evicts nothing until it has joined"));
+
+    std::fs::remove_dir(file(1)).unwrap();
+    assert_eq!(clients[0].ask("CONFIG SET max-entries 6000"), "+OK");
+    assert_eq!(std::fs::read_to_string(file(1)).unwrap(), "RLLIVE-1\nmax-entries 6000\n");
+}

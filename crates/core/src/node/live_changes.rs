@@ -28,10 +28,13 @@ use ringlane_types::time::Instant;
 use ringlane_types::wire::{Reader, Writer};
 
 mod announcements;
+mod limits;
 mod operations;
 mod settings;
 mod users;
 
+pub use limits::STORED_LIMITS;
+use limits::StoredLimits;
 pub(crate) use operations::{CoreOrders, Pauses};
 pub use settings::ChangedSettings;
 
@@ -80,6 +83,18 @@ pub(super) struct LiveChanges {
     /// The key of this node.
     own: u64,
     acl_log_sent_at: Instant,
+    /// `None` unless the node keeps its limits in a file.
+    limits: Option<StoredLimits>,
+    /// The confirmations that wait for that file, by their receivers.
+    unsent: BTreeMap<NodeKey, Confirmation>,
+}
+
+/// The reply to another node's changes.
+#[derive(Debug, Default)]
+struct Confirmation {
+    revision: u64,
+    /// Each subject that this node cannot apply, with the reason.
+    refusals: BTreeMap<Subject, String>,
 }
 
 /// The changes of one command, which the other nodes have yet to confirm.
@@ -124,8 +139,14 @@ impl SharedNode {
             );
             self.log(Level::Warn, LogKind::Settings, node, line);
         }
+        let stored = match changes.changes_limits(&ticket.revisions) {
+            true => changes.limits_outcome(self.clock.now())?,
+            false => Ok(()),
+        };
         let but = if self.holds_logins() {
             return None;
+        } else if let Err(why) = stored {
+            format!("cannot {why}")
         } else if changes.confirmed < *ticket.revisions.end() {
             if self.clock.now().distance(ticket.since) < CONFIRMATION_TIMEOUT {
                 return None;
@@ -150,9 +171,10 @@ impl SharedNode {
         let mut sends = Vec::new();
         for effect in effects.extract_if(.., |it| matches!(it, ManagerEffect::LiveChanges { .. })) {
             if let ManagerEffect::LiveChanges { from, message } = effect {
-                sends.extend(self.on_changes(changes, from, message, manager));
+                self.on_changes(changes, from, message, manager);
             }
         }
+        sends.extend(changes.take_confirmations(manager.identity().boot, now));
         if changes.register.revision() > 0 {
             let peers = BTreeMap::from_iter(manager.peers().map(|it| (it.key, it.boot)));
             changes.register.set_peers(&peers);
@@ -190,18 +212,20 @@ impl SharedNode {
         }
     }
 
-    /// Handles a message of another node. Returns the reply.
+    /// Handles a message of another node.
     fn on_changes(
         &self,
         changes: &mut LiveChanges,
         from: NodeKey,
         message: LiveChangesMessage,
         manager: &ClusterManager,
-    ) -> Option<ManagerEffect> {
+    ) {
         match message {
             LiveChangesMessage::Changes { revision, body } => {
-                let body = self.adopt_changes(&mut changes.register, &body, manager);
-                Some(send(from, &LiveChangesMessage::Confirmation { revision, body }))
+                let refusals = self.adopt_changes(&mut changes.register, &body, manager);
+                let confirmation = changes.unsent.entry(from).or_default();
+                confirmation.revision = revision;
+                confirmation.refusals.extend(refusals);
             }
             LiveChangesMessage::Confirmation { revision, body } => {
                 let name = name_of(from, manager);
@@ -219,22 +243,20 @@ impl SharedNode {
                         .into_iter()
                         .for_each(|it| it.refusal = Some(refusal.clone()));
                 }
-                None
             }
         }
     }
 
-    /// Applies the new changes of a message. Returns the confirmation.
+    /// Applies the new changes of a message. Returns those that it cannot apply, with the reasons.
     fn adopt_changes(
         &self,
         register: &mut Register,
         message: &[u8],
         manager: &ClusterManager,
-    ) -> Vec<u8> {
+    ) -> BTreeMap<Subject, String> {
         let mut reader = Reader::new(message);
         let mut subjects = Vec::new();
-        let mut confirmation = Vec::new();
-        confirmation.put_u64(manager.identity().boot.0);
+        let mut refusals = BTreeMap::new();
         while let (Ok(subject), Ok(change)) =
             (Subject::read(&mut reader), Change::read(&mut reader))
         {
@@ -248,8 +270,7 @@ impl SharedNode {
                 rival.into_iter().for_each(|revision| register.record_loss(revision, CONFLICT));
                 subjects.extend(applies.then_some(subject));
             } else if rival.is_some() {
-                subject.write(&mut confirmation);
-                confirmation.put_long(CONFLICT.as_bytes());
+                refusals.insert(subject, CONFLICT.into());
             }
         }
         let mut users = BTreeSet::new();
@@ -269,14 +290,37 @@ impl SharedNode {
             if let Err(why) = outcome {
                 let line = format_args!("cannot apply a change from another node: {why}");
                 self.log(Level::Warn, LogKind::Settings, &why, line);
-                subject.write(&mut confirmation);
-                confirmation.put_long(why.as_bytes());
+                refusals.insert(subject.clone(), why);
             }
         }
         if !subjects.is_empty() {
             self.forget_deleted_users(register);
         }
-        confirmation
+        refusals
+    }
+}
+
+impl LiveChanges {
+    /// The confirmations of this `boot`, once it has stored its limits or failed to.
+    fn take_confirmations(&mut self, boot: Boot, now: Instant) -> Vec<ManagerEffect> {
+        if self.unsent.is_empty() {
+            return Vec::new();
+        }
+        let Some(stored) = self.limits_outcome(now) else { return Vec::new() };
+        let mut sends = Vec::new();
+        for (node, Confirmation { revision, mut refusals }) in std::mem::take(&mut self.unsent) {
+            if let Err(why) = &stored {
+                refusals.extend(limits::subjects().map(|subject| (subject, why.clone())));
+            }
+            let mut body = Vec::new();
+            body.put_u64(boot.0);
+            for (subject, why) in refusals {
+                subject.write(&mut body);
+                body.put_long(why.as_bytes());
+            }
+            sends.push(send(node, &LiveChangesMessage::Confirmation { revision, body }));
+        }
+        sends
     }
 }
 
