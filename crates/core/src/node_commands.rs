@@ -319,7 +319,7 @@ fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand, mesh: &mu
     let PendingCommand { to, kind, collected, .. } = command;
     let Collected { mut stats, prefixes, big_keys, is_found, reassigned, .. } = collected;
     stats.sort_by_key(|(core, _)| *core);
-    let cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
+    let mut cores: Vec<CoreStats> = stats.into_iter().map(|(_, stats)| stats).collect();
     let reply = match kind {
         Gather::Acknowledge(reply) => reply,
         Gather::Flush(_) | Gather::GuardedFlush(_) if is_found => {
@@ -348,6 +348,7 @@ fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand, mesh: &mu
         Gather::Stats(topic) => return reply_to_stats(cx, to, topic, &cores),
         Gather::Info { sections, redis_cluster, appearance } => {
             let mut reply = Vec::new();
+            cx.node.show_keys_of_store(&mut cores);
             with_snapshot(cx.node, cx.now, &cores, |snapshot| {
                 let snapshot = &Snapshot { redis_cluster, ..*snapshot };
                 let outages = Some(cx.node.key_outages.load(std::sync::atomic::Ordering::Relaxed));

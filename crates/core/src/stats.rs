@@ -210,7 +210,9 @@ impl Statistics {
             _ => self.history.recent(now.as_secs(), commands)[0].0.refused_writes,
         };
         let used_bytes = gauges.used_bytes();
+        let key_counts = [engine.shard().database_items(), engine.shard().expiring_items()];
         CoreCondition {
+            key_counts: key_counts.map(|counts| by_known_numbers(engine, counts)),
             evictions: engine.shard().counters().evictions,
             memory: status::MemoryPressure { recent_refusals, refusals, used_bytes },
             item_bytes: gauges.item_bytes,

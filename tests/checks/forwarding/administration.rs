@@ -346,3 +346,78 @@ fn a_client_that_leaves_is_no_uncertain_write() {
         );
     }
 }
+
+/// Each of these changes the reply to one of the [`QUERIES`].
+const CHANGES: [&str; 10] = [
+    "CONFIG SET default-ttl 600",
+    "CONFIG SET default-ttl 0",
+    "ACL SETUSER app on ~* +get",
+    "ACL DELUSER app",
+    SLOW_CALL,
+    "SLOWLOG RESET",
+    SLOW_CALL,
+    "COMMANDLOG RESET SLOW",
+    "CONFIG RESETSTAT",
+    "FLUSHALL",
+];
+const SLOW_CALL: &str =
+    "CONFIG SET slowlog-log-slower-than 0; SET job 1; CONFIG SET slowlog-log-slower-than -1";
+/// These have the same reply at every node.
+const QUERIES: [&str; 11] = [
+    "CONFIG GET default-ttl",
+    "ACL USERS",
+    "ACL LIST",
+    "ACL GETUSER app",
+    "ACL DRYRUN app GET key",
+    "SLOWLOG GET",
+    "SLOWLOG LEN",
+    "COMMANDLOG GET 10 SLOW",
+    "COMMANDLOG LEN SLOW",
+    "LATENCY HISTOGRAM set",
+    "INFO keyspace",
+];
+/// These concern the whole store too, and have tests of their own.
+const TESTED_APART: &str = "acl|load acl|log client|pause client|unblock client|unpause monitor";
+/// These concern the client's node.
+const OF_ONE_NODE: &str = "acl|save bgrewriteaof bgsave client|kill client|list client|no-evict \
+    cluster|count-failure-reports config|rewrite lastsave latency|doctor latency|history latency|latest \
+    latency|reset memory|doctor memory|stats module|list psync replconf replicaof role save shutdown \
+    slaveof sync";
+
+#[test]
+fn every_administrative_command_concerns_either_the_whole_store_or_one_node() {
+    let mut group = store_with_spare();
+    let name = |command: &str| words(command)[..].iter().take(2).cloned().collect::<Vec<_>>();
+    let tried = CHANGES.into_iter().chain(QUERIES).map(|it| name(it).join(&b'|'));
+    let mut known = Vec::from_iter(tried.map(|it| String::from_utf8(it).unwrap().to_lowercase()));
+    known.extend(
+        [TESTED_APART, OF_ONE_NODE].into_iter().flat_map(|it| it.split(' ')).map(Into::into),
+    );
+    let commands = group.reply_at(0, "ACL CAT admin");
+    let names = commands.list().iter().map(RedisReply::text);
+    assert_eq!(Vec::from_iter(names.filter(|it| !known.contains(it))), Vec::<String>::new());
+
+    let replies_at = |group: &mut Group, node| QUERIES.map(|query| group.reply_at(node, query));
+    for (node, change) in [0, 1, 3].into_iter().flat_map(|node| CHANGES.map(|it| (node, it))) {
+        let before = replies_at(&mut group, node);
+        for command in change.split("; ") {
+            assert_eq!(error_of(&group.reply_at(node, command)), None);
+        }
+        let after = replies_at(&mut group, node);
+        assert_ne!(after, before, "{change} at node {node}");
+        for other in NODES {
+            assert_eq!(replies_at(&mut group, other), after, "{change} at node {node}");
+        }
+    }
+}
+
+#[test]
+fn a_spare_shows_the_keys_of_the_store() {
+    let mut group = store_with_spare();
+    group.call("MSET a 1 b 2 c 3; EXPIRE a 100; SELECT 2; SET d 4");
+    group.simulation.pass(3 * SECOND);
+    for node in NODES {
+        let info = group.reply_at(node, "INFO").text();
+        assert!(info.contains("db0:keys=3,expires=1,") && info.contains("db2:keys=1,"), "{info}");
+    }
+}

@@ -1,5 +1,5 @@
-//! Sends every command of the table on a new connection, to a standalone node and to a node of a cluster
-//! with a leader. The reply must have the same type or error, and leave the connection in the same state.
+//! Sends every command of the table on a new connection, to a standalone node and to the leader, a follower
+//! or a spare of a store. The reply must have the same type or error, and leave the connection in the same state.
 
 use rand::RngExt;
 use ringlane_harness::cpu;
@@ -24,8 +24,15 @@ struct Table;
 struct Setup {
     seed: u64,
     opening: &'static str,
-    /// The clients use node 0.
-    leader: usize,
+    role: Role,
+}
+
+/// The node that the clients use.
+#[derive(Clone, Copy, Debug)]
+enum Role {
+    Leader = 0,
+    Follower = 1,
+    Spare = 3,
 }
 
 impl Check for Table {
@@ -37,23 +44,32 @@ impl Check for Table {
     }
 
     fn case_count(&self) -> u64 {
-        OPENINGS.len() as u64 + 1
+        OPENINGS.len() as u64 + 2
     }
 
     fn generate(&self, number: u64, random: &mut Random) -> Case<Setup, Command> {
         let rows = RespCommand::ALL.iter().filter(|row| **row != RespCommand::Shutdown);
         let steps = rows.map(|row| Vocabulary::small("").command(*row, random)).collect();
         let opening = OPENINGS[number as usize % OPENINGS.len()];
-        let leader = usize::from(!number.is_multiple_of(self.case_count()));
-        Case { setup: Setup { seed: random.random(), opening, leader }, steps }
+        let role = match number % self.case_count() {
+            0 => Role::Leader,
+            5 => Role::Spare,
+            _ => Role::Follower,
+        };
+        Case { setup: Setup { seed: random.random(), opening, role }, steps }
     }
 
     fn run(&self, setup: &Setup, steps: &[Command], report: &mut Report) {
         let shapes = [Shape::new(1, 2), Shape::new(3, 2).with_replicated_log()];
         let mut groups = shapes.map(|shape| Group::form(setup.seed, shape));
-        groups[1].promote(setup.leader);
+        groups[1].promote(0);
+        if matches!(setup.role, Role::Spare) {
+            groups[1].simulation.grow();
+            groups[1].await_health();
+        }
         for command in steps {
-            let [alone, found] = groups.each_mut().map(|it| outcome(it, setup.opening, command));
+            let alone = outcome(&mut groups[0], 0, setup.opening, command);
+            let found = outcome(&mut groups[1], setup.role as usize, setup.opening, command);
             report.subject = command.name().into();
             report.count(command.name());
             if alone != found {
@@ -65,7 +81,7 @@ impl Check for Table {
 }
 
 /// The error or the first byte of the command's reply, and the replies to the probe.
-fn outcome(group: &mut Group, opening: &str, command: &Command) -> String {
+fn outcome(group: &mut Group, node: usize, opening: &str, command: &Command) -> String {
     let (vocabulary, mut setup) = (Vocabulary::small(""), pipeline("FLUSHALL"));
     setup.extend(Vocabulary::definitions());
     for key_type in KeyType::ALL {
@@ -75,7 +91,7 @@ fn outcome(group: &mut Group, opening: &str, command: &Command) -> String {
     }
     group.call_at(0, &setup).unwrap();
     let last = [vec![command.words.clone()], pipeline(PROBE)].concat();
-    let text = converse(&mut group.simulation, &pipeline(opening), &last);
+    let text = converse(&mut group.simulation, node, &pipeline(opening), &last);
     let first = text.lines().next().unwrap_or_default();
     let kind = if first.starts_with('-') { first } else { first.get(..1).unwrap_or_default() };
     format!("{kind} {}", text.rsplit_once("probe\r\n").unwrap_or_default().1)
@@ -86,8 +102,8 @@ fn pipeline(commands: &str) -> Vec<Words> {
 }
 
 /// Sends two pipelines, one after the other, and returns the replies to the second.
-fn converse(simulation: &mut Simulation, first: &[Words], last: &[Words]) -> String {
-    let (socket, mut replies) = (simulation.connect_to_core(0, 0).unwrap(), Vec::new());
+fn converse(simulation: &mut Simulation, node: usize, first: &[Words], last: &[Words]) -> String {
+    let (socket, mut replies) = (simulation.connect_to_core(node, 0).unwrap(), Vec::new());
     for (commands, ticks) in [(first, 200), (last, 50_000)] {
         let mut bytes = Vec::new();
         commands.iter().for_each(|words| encode(words, &mut bytes));

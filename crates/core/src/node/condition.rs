@@ -62,6 +62,9 @@ impl ConditionWatch {
             let silent =
                 BTreeSet::from_iter(manager.silent_nodes(node.clock.now()).map(NodeId::from));
             let is_disk_stalled = self.has_disk_stalled(node) || log.status().is_disk_stalled;
+            if node.config.mode().leads_all_keys() {
+                node.announce_key_counts(&cores, manager);
+            }
             condition = condition
                 .with(Problem::StalledLog, is_disk_stalled)
                 .with(Problem::StuckCore, self.has_stuck_core(node))

@@ -4,6 +4,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use super::shared_journal::POISON;
 use ringlane_metrics::stats::status::MemoryPressure;
+use ringlane_types::key::Database;
 
 /// What a core publishes once a second.
 #[derive(Clone, Copy, Debug, Default)]
@@ -11,6 +12,8 @@ pub(crate) struct CoreCondition {
     pub(crate) memory: MemoryPressure,
     pub(crate) item_bytes: u64,
     pub(crate) evictions: u64,
+    /// The keys of each database, and those with a TTL.
+    pub(crate) key_counts: [[u64; Database::COUNT_MAX]; 2],
     /// Bytes that its coordinator has received in range transfers.
     pub(crate) filled_bytes: u64,
     /// The coordinator's estimate of the rest, while it has any transfer.

@@ -49,6 +49,7 @@ const ACL_LOG: u8 = 8;
 const HOST: u8 = 9;
 const FOLLOWER_LAGS: u8 = 10;
 const COPY_RATE: u8 = 11;
+const KEY_COUNTS: u8 = 12;
 
 /// How long a reply waits for a node that counts as alive.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -23,7 +23,7 @@ const SENTINEL_CHANNELS: [&[u8]; 8] = [
 
 /// The sections of INFO that the leader writes, if the client asks for no other. Exporters ask each node
 /// for all sections, and so count each command once.
-const COMMAND_SECTIONS: [&str; 3] = ["commandstats", "errorstats", "latencystats"];
+const STORE_SECTIONS: [&str; 4] = ["commandstats", "errorstats", "keyspace", "latencystats"];
 
 /// Where a command executes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +50,8 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
             command: AdminCommand::TakeWork(_) | AdminCommand::Follow(_) | AdminCommand::Audit(_),
             ..
         } => false,
-        Step::Admin { command: AdminCommand::Resp(query), .. }
-            if reports_commands(query) && session.port_role() != PortRole::Sentinel =>
+        Step::Admin { command, .. }
+            if reports_store(command) && session.port_role() != PortRole::Sentinel =>
         {
             return Place::LeaderIfAny;
         }
@@ -143,16 +143,19 @@ pub(crate) fn ends_tunnel(step: &Step<'_>) -> bool {
     matches!(step, Step::Channel { command: ChannelCommand::Forget, .. })
 }
 
-/// Whether the query is about the commands that clients have sent, which only the leader executes.
+/// Whether the command reports on the keys or on the clients' commands, which only the leader executes.
 #[cold]
 #[inline(never)]
-fn reports_commands(query: &RespQuery<'_>) -> bool {
-    let is_about_commands = |name: &[u8]| {
-        COMMAND_SECTIONS.iter().any(|section| name.eq_ignore_ascii_case(section.as_bytes()))
+fn reports_store(command: &AdminCommand<'_>) -> bool {
+    let is_about_store = |name: &[u8]| {
+        STORE_SECTIONS.iter().any(|section| name.eq_ignore_ascii_case(section.as_bytes()))
     };
-    match *query {
-        RespQuery::SlowLog(_) | RespQuery::Histograms(_) => true,
-        RespQuery::Info(mut sections) => !sections.0.is_empty() && sections.all(is_about_commands),
+    match *command {
+        AdminCommand::Stats { argument: b"slowlog" }
+        | AdminCommand::Resp(RespQuery::SlowLog(_) | RespQuery::Histograms(_)) => true,
+        AdminCommand::Resp(RespQuery::Info(mut sections)) => {
+            !sections.0.is_empty() && sections.all(is_about_store)
+        }
         _ => false,
     }
 }

@@ -1,14 +1,18 @@
 //! What a node announces to the others: its host name for clients, the rate at which it takes copies, and as
-//! a leader the lags of its followers.
+//! a leader the lags of its followers and the number of its keys.
 
 use std::collections::BTreeMap;
 
-use super::{COPY_RATE, FOLLOWER_LAGS, HOST};
+use super::{COPY_RATE, FOLLOWER_LAGS, HOST, KEY_COUNTS};
 use crate::node::SharedNode;
+use crate::node::core_conditions::CoreCondition;
+use ringlane_cluster::manager::ClusterManager;
 use ringlane_cluster_types::identity::NodeKey;
 use ringlane_config::cluster::REBALANCE_BYTES_PER_SECOND;
+use ringlane_metrics::stats::CoreStats;
 use ringlane_metrics::stats::slot_map::AnnouncedHosts;
 use ringlane_shared::register::{Register, Subject};
+use ringlane_types::key::Database;
 use ringlane_types::wire::Reader;
 
 impl SharedNode {
@@ -54,6 +58,46 @@ impl SharedNode {
         self.record_changes(|register| {
             self.announce(register, Subject::new(FOLLOWER_LAGS, b""), &value)
         });
+    }
+
+    /// Announces the keys of each database, if this node leads a store in which some nodes hold none.
+    pub(crate) fn announce_key_counts(&self, cores: &[CoreCondition], manager: &ClusterManager) {
+        let Some(group) = manager.roster().and_then(|roster| roster.term()) else { return };
+        let is_replica = |node: NodeKey| group.term.members.nodes().contains(&node.into());
+        if group.term.leader != manager.identity().key.into()
+            || manager.peers().all(|peer| is_replica(peer.key))
+        {
+            return;
+        }
+        let total = |kind: usize, database: usize| -> u64 {
+            cores.iter().map(|core| core.key_counts[kind][database]).sum()
+        };
+        let counts = (0..Database::COUNT_MAX).flat_map(|at| [total(0, at), total(1, at)]);
+        let value = Vec::from_iter(counts.flat_map(u64::to_le_bytes));
+        self.record_changes(|register| {
+            self.announce(register, Subject::new(KEY_COUNTS, b""), &value)
+        });
+    }
+
+    /// On a spare or router of a store, replaces the numbers of keys with those that the leader has announced.
+    pub(crate) fn show_keys_of_store(&self, cores: &mut [CoreStats]) {
+        let Some((view, cluster)) = self.members().zip(self.config.cluster.as_ref()) else {
+            return;
+        };
+        let mut shares = view.members.iter().zip(&view.shares);
+        if shares.any(|(member, share)| *member.id == *cluster.node_id && *share > 0.0) {
+            return;
+        }
+        let register = &self.live_changes().register;
+        let Some(entry) = register.get(&Subject::new(KEY_COUNTS, b"")) else { return };
+        let mut reader = Reader::new(&entry.change.value);
+        // The first core gets all of them.
+        for core in cores {
+            for at in 0..Database::COUNT_MAX {
+                core.database_items[at] = reader.u64().unwrap_or(0);
+                core.expiring_items[at] = reader.u64().unwrap_or(0);
+            }
+        }
     }
 
     /// The followers that were behind at the leader's last announcement.
