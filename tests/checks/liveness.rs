@@ -205,8 +205,13 @@ fn endure(setup: &Setup, simulation: &mut Simulation, report: &mut Report) {
     } else if fault == Fault::Crash {
         report.count("restart beside a dead node");
         simulation.inject(setup.restart, second, SECOND);
+        // A node that the others still need stops only after ten minutes, unless its supervisor kills it.
+        let mut kill_at = (setup.period > PAUSE).then(|| simulation.net.now() + 20 * SECOND);
         while simulation.nodes[second].as_ref().is_none_or(|it| it.state.clock.uptime() > SECOND) {
             clients.run(SECOND / 10, simulation);
+            if kill_at.take_if(|at| *at <= simulation.net.now()).is_some() {
+                simulation.crash(second);
+            }
         }
         clients.forget_gaps(simulation);
         if let Some(gap) = clients.run(10 * SECOND, simulation).longer_than(GAP_MAX) {

@@ -217,8 +217,13 @@ impl SimNode {
         let turns = (0..self.threads.len()).filter_map(|thread| self.turn_at(thread));
         let log = self.log.as_ref().and_then(LogWriter::due);
         let control = self.control.as_ref().and_then(|it| it.wait(self.state.clock.now()));
-        let at = turns.chain(log).chain(control.map(|wait| now + wait)).min()?;
-        Some(at.max(self.paused_until))
+        let control = control.map(|wait| now + wait).into_iter().chain(self.review_at());
+        Some(turns.chain(log).chain(control).min()?.max(self.paused_until))
+    }
+
+    /// When a node of the replicated log looks for stalls next. Other nodes review only at their manager's ticks.
+    pub(crate) fn review_at(&self) -> Option<Duration> {
+        self.state.replication.as_ref().and(self.control.as_ref()).map(|it| it.review_at)
     }
 
     pub(crate) fn run_disk(&mut self, now: Duration) {

@@ -39,7 +39,7 @@ use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{ClientEndpoint, NODE_CORE, Peer, PeerFacts};
 use ringlane_config::ClusterConfig;
 use ringlane_core::node::Dismissal;
-use ringlane_core::node::condition::ConditionWatch;
+use ringlane_core::node::condition::{ConditionWatch, REVIEW_EVERY};
 use ringlane_core::node::members;
 use ringlane_core::{NewLink, setup};
 use ringlane_metrics::stats::GossipBytes;
@@ -391,13 +391,13 @@ impl ClusterDriver {
         members::publish(&self.node, manager, &self.party.borrow(), handshake_facts, *gossip);
     }
 
-    /// Passes the node's condition to the cluster manager once a second.
+    /// Passes the node's condition to the cluster manager.
     async fn report_condition(self: Rc<Self>) {
         let mut watch = ConditionWatch::default();
         loop {
             let condition = watch.review(&self.node, &self.state.borrow().manager);
-            self.event(ManagerEvent::Condition(condition));
-            tasks::sleep(Duration::from_secs(1)).await;
+            condition.into_iter().for_each(|it| self.event(ManagerEvent::Condition(it)));
+            tasks::sleep(REVIEW_EVERY).await;
         }
     }
 

@@ -410,3 +410,20 @@ fn a_removed_node_gives_up_a_roster_whose_members_have_all_restarted() {
     cluster.settle();
     assert_eq!(cluster.call_all(0, ["INCR count".into()]), [Number(2)]);
 }
+
+#[test]
+fn followers_soon_replace_a_leader_that_cannot_store_the_split_that_it_has_proposed() {
+    for delay in (0..1500).step_by(100).map(std::time::Duration::from_millis) {
+        let mut shape = shape(3, 1, true);
+        // The queue of the log does not fill.
+        shape.replicated_log.as_mut().unwrap().journal_bytes_max = 32 << 20;
+        let Group { simulation } = &mut Group::form(1, shape);
+        simulation.pass(3 * SECOND);
+        let mut clients = Clients::at(&[1, 2], simulation);
+        simulation.grow();
+        clients.run(delay, simulation);
+        simulation.inject(Fault::HungDisk, 0, FOR_GOOD);
+        let gap = clients.run(6 * SECOND, simulation).longer_than(4 * SECOND);
+        assert_eq!(gap, None, "{delay:?} after the join");
+    }
+}

@@ -15,19 +15,28 @@ use ringlane_cluster_types::term::NodeId;
 use ringlane_metrics::stats::{distribution, status};
 use ringlane_replication::host::Host;
 use ringlane_replication::shared::SharedReplication;
-use ringlane_replication::succession::Troubles;
 use ringlane_ring::{Point, RING_LENGTH};
 
 mod copy_meter;
 
-/// A disk or a replica that is behind for this long is a problem.
-const STALL_MAX: Duration = Duration::from_secs(3);
+/// How often [`ConditionWatch::review`] is to be called. Clients may be waiting for the news of a stall.
+pub const REVIEW_EVERY: Duration = Duration::from_millis(250);
+/// The least time between two reports, unless a stall begins or ends. That is every fourth review.
+const REPORT_PAUSE: Duration = Duration::from_millis(900);
+/// A disk that takes nothing for this long is a problem.
+const DISK_STALL_MAX: Duration = Duration::from_secs(2);
+/// So is a replica that is behind for this long.
+const LAG_MAX: Duration = Duration::from_secs(3);
 /// So is a core that has had no heartbeat through this many reviews.
-const STUCK_REVIEWS: u32 = 2;
+const STUCK_REVIEWS: u32 = 8;
 
 /// Watches the condition of a cluster node.
 #[derive(Default)]
 pub struct ConditionWatch {
+    /// The uptime from which the next report is due.
+    report_at: Duration,
+    /// Whether the disk and whether a core had stalled at the last review.
+    stalls: NodeCondition,
     meter: CopyMeter,
     /// The replicated log has copied keys since the node was last settled. It copies a few groups at a time.
     is_copying_groups: bool,
@@ -43,8 +52,26 @@ pub struct ConditionWatch {
 }
 
 impl ConditionWatch {
-    /// The node's condition now. Call it about once a second.
-    pub fn review(&mut self, node: &SharedNode, manager: &ClusterManager) -> NodeCondition {
+    /// Passes the stalls of all members on to the replicator. Returns this node's condition if a report is due.
+    pub fn review(&mut self, node: &SharedNode, manager: &ClusterManager) -> Option<NodeCondition> {
+        let before = self.stalls;
+        if let Some(log) = node.running_log() {
+            let is_disk_stalled = self.has_disk_stalled(node) || log.status().is_disk_stalled;
+            self.stalls = NodeCondition::default()
+                .with(Problem::StalledLog, is_disk_stalled)
+                .with(Problem::StuckCore, self.has_stuck_core(node));
+            let with = |problem| nodes_with(problem, self.stalls, manager);
+            log.status().troubles.stalled = &with(Problem::StalledLog) | &with(Problem::StuckCore);
+        }
+        let uptime = node.clock.uptime();
+        if uptime < self.report_at && self.stalls == before {
+            return None;
+        }
+        self.report_at = uptime + REPORT_PAUSE;
+        Some(self.condition(node, manager))
+    }
+
+    fn condition(&mut self, node: &SharedNode, manager: &ClusterManager) -> NodeCondition {
         let cores = node.core_conditions.lock().clone();
         let refuses_writes = status::MemoryPressure::refuses_writes(
             cores.iter().map(|core| core.memory),
@@ -61,16 +88,20 @@ impl ConditionWatch {
             }
             let silent =
                 BTreeSet::from_iter(manager.silent_nodes(node.clock.now()).map(NodeId::from));
-            let is_disk_stalled = self.has_disk_stalled(node) || log.status().is_disk_stalled;
+            if let Some(journal) = node.journal.as_ref().filter(|_| self.pending.is_none()) {
+                journal.is_probe_due.store(true, Relaxed);
+            }
             if node.config.mode().leads_all_keys() {
                 node.announce_key_counts(&cores, manager);
             }
             condition = condition
-                .with(Problem::StalledLog, is_disk_stalled)
-                .with(Problem::StuckCore, self.has_stuck_core(node))
-                .with(Problem::LaggingReplica, lag >= Some(STALL_MAX))
+                .with(Problem::StalledLog, self.stalls.has(Problem::StalledLog))
+                .with(Problem::StuckCore, self.stalls.has(Problem::StuckCore))
+                .with(Problem::LaggingReplica, lag >= Some(LAG_MAX))
                 .with(Problem::BrokenLink, !silent.is_empty());
-            log.status().troubles = troubles(condition, silent, manager);
+            let troubles = &mut log.status().troubles;
+            troubles.broken_links = nodes_with(Problem::BrokenLink, condition, manager);
+            troubles.silent = silent;
         }
         condition.ports = RolePorts {
             sentinel: node.config.sentinel_port(),
@@ -120,13 +151,10 @@ impl ConditionWatch {
         let Some(journal) = &node.journal else { return false };
         let uptime = node.clock.uptime();
         let position = journal.pending_position();
-        if position.is_none() {
-            journal.is_probe_due.store(true, Relaxed);
-        }
         if position != self.pending.map(|(position, _)| position) {
             self.pending = position.map(|position| (position, uptime));
         }
-        self.pending.is_some_and(|(_, since)| uptime >= since + STALL_MAX)
+        self.pending.is_some_and(|(_, since)| uptime >= since + DISK_STALL_MAX)
     }
 
     fn range_transfers(
@@ -177,16 +205,11 @@ impl ConditionWatch {
     }
 }
 
-/// The problems of all members that bear on who should lead, given this node's `own` condition.
-fn troubles(own: NodeCondition, silent: BTreeSet<NodeId>, manager: &ClusterManager) -> Troubles {
+/// The members that have a `problem`, given this node's `own` condition.
+fn nodes_with(problem: Problem, own: NodeCondition, manager: &ClusterManager) -> BTreeSet<NodeId> {
     let members = manager.roster().into_iter().flat_map(|roster| roster.members());
     let condition = |key| if key == manager.identity().key { own } else { manager.condition(key) };
-    let with = |problem| -> BTreeSet<_> {
-        let troubled = members.clone().filter(|member| condition(member.key).has(problem));
-        troubled.map(|member| member.key.into()).collect()
-    };
-    let stalled = &with(Problem::StalledLog) | &with(Problem::StuckCore);
-    Troubles { stalled, broken_links: with(Problem::BrokenLink), silent }
+    members.filter(|it| condition(it.key).has(problem)).map(|it| it.key.into()).collect()
 }
 
 /// Estimates the size of one copy of all keys, from the usage of the other members and the parts of

@@ -13,15 +13,13 @@ use ringlane_cluster_types::identity::NodeKey;
 use ringlane_cluster_types::link::{NODE_CORE, Peer};
 use ringlane_core::NewLink;
 use ringlane_core::core_message::{CoreCommand, CoreEvent};
+use ringlane_core::node::condition::REVIEW_EVERY;
 use ringlane_core::node::members;
 
 use super::{Fault, Simulation};
 use crate::control::Control;
 use crate::node::SimNode;
 use crate::shape::address;
-
-/// A little less than the manager's round, which gives the occasion.
-const REVIEW_EVERY: Duration = Duration::from_millis(900);
 
 /// Something on its way to a control executor.
 pub(super) enum Delivery {
@@ -157,6 +155,9 @@ impl Simulation {
         for report in self.node(at).state.manager_reports.take() {
             self.manage(at, report.event());
         }
+        if self.node(at).review_at().is_some_and(|due| due <= self.net.now()) {
+            self.review_condition(at);
+        }
         let control = self.node(at).control.as_ref().expect("a cluster node");
         if control.wait(now) != Some(Duration::ZERO) && control.leaves_at.is_none() {
             return;
@@ -185,7 +186,7 @@ impl Simulation {
         }
     }
 
-    /// Passes the node's condition to its manager, about once a second.
+    /// Passes the node's condition to its manager, if a review is due.
     fn review_condition(&mut self, at: usize) {
         let now = self.net.now();
         let SimNode { state, control, .. } = self.node(at);
@@ -193,7 +194,7 @@ impl Simulation {
         if *review_at <= now {
             *review_at = now + REVIEW_EVERY;
             let condition = watch.review(state, manager);
-            self.manage(at, ManagerEvent::Condition(condition));
+            condition.into_iter().for_each(|it| self.manage(at, ManagerEvent::Condition(it)));
         }
     }
 
