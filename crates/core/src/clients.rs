@@ -1,7 +1,9 @@
 //! The client connections of one core, with their memory accounting and reusable output buffers.
 
 use crate::connection::Input;
+use std::collections::BTreeMap;
 use std::mem;
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -17,6 +19,7 @@ use ringlane_config::{Config, ListenerKind, NodeConfig};
 use ringlane_engine::{Engine, Session};
 use ringlane_io::connection_memory::{ConnectionMemory, Holding};
 use ringlane_io::{Host, IoQueue, IoRequest, SendBuffer, Token, loans};
+use ringlane_metrics::stats::ConnectionAddress;
 use ringlane_metrics::stats::ConnectionCounters;
 use ringlane_protocol::Protocols;
 use ringlane_protocol::resp::PortRole;
@@ -44,6 +47,8 @@ pub(crate) struct Clients {
     spare_outputs: Vec<Vec<u8>>,
     /// The slots of the remote clients that were removed in this turn.
     closed_remote: Vec<u32>,
+    /// The address of the last remote client in each slot.
+    remote_addresses: BTreeMap<u32, Option<SocketAddr>>,
     /// Counters of connection events, for statistics.
     pub(crate) counters: ConnectionCounters,
 }
@@ -61,6 +66,7 @@ impl Clients {
             memory,
             spare_outputs: Vec::new(),
             closed_remote: Vec::new(),
+            remote_addresses: BTreeMap::new(),
             counters: ConnectionCounters::default(),
         }
     }
@@ -93,6 +99,7 @@ impl Clients {
     pub(crate) fn open_remote(
         &mut self,
         id: i64,
+        address: Option<SocketAddr>,
         node: &SharedNode,
         now: Instant,
     ) -> Option<Token> {
@@ -105,7 +112,27 @@ impl Clients {
         let token =
             self.table.open(|it| Connection::new(None, kind, host, None, it, memory, now)).token;
         self.table.adopt_id(token.index, id);
+        self.remote_addresses.insert(token.index, address);
         Some(token)
+    }
+
+    /// The TCP address of a client, also of one that another node forwards.
+    pub(crate) fn tcp_address(&self, index: u32) -> Option<SocketAddr> {
+        match self.table.get(index)? {
+            connection if connection.is_remote() => *self.remote_addresses.get(&index)?,
+            connection => connection.peer_address().ok()?.tcp(),
+        }
+    }
+
+    /// The address of a client and the local one, formatted as in Redis.
+    pub(crate) fn addresses(&self, index: u32) -> [String; 2] {
+        let local = self.table.get(index).and_then(|it| it.local_address().ok());
+        if let Some(ConnectionAddress::Unix(path)) = &local {
+            return [0; 2].map(|_| format!("{}:0", path.display()));
+        }
+        let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
+        [self.tcp_address(index), local.and_then(|it| it.tcp())]
+            .map(|address| address.unwrap_or(unknown).to_string())
     }
 
     /// The slot of a remote client that has been removed.

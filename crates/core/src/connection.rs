@@ -168,17 +168,6 @@ impl Connection {
         self.local_address().ok()?.tcp()
     }
 
-    /// The client's address and the local address, formatted as in Redis.
-    pub(super) fn addresses(&self) -> [String; 2] {
-        let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
-        let local = self.local_address().ok();
-        if let Some(ConnectionAddress::Unix(path)) = &local {
-            return [0; 2].map(|_| format!("{}:0", path.display()));
-        }
-        [self.peer_address().ok(), local]
-            .map(|address| address.and_then(|it| it.tcp()).unwrap_or(unknown).to_string())
-    }
-
     /// The progress of a TCP connection; `None` on a unix socket.
     pub(super) fn bytes_moved(&self) -> Option<Moved> {
         self.host.bytes_moved(self.socket()?)

@@ -196,9 +196,9 @@ pub(crate) fn attribute_to(engine: &mut Engine, clients: &mut Clients, index: Op
 #[cold]
 fn introduce(engine: &mut Engine, clients: &mut Clients, index: u32) {
     let Some(monitor) = engine.monitor() else { return };
-    let connection = &*clients.at(index);
+    let Some(connection) = clients.table().get(index) else { return };
     monitor.meet(index, connection.session.user().map(|user| &*user.name), || {
-        let [address, _] = connection.addresses();
+        let [address, _] = clients.addresses(index);
         let address = match address.rsplit_once(':') {
             Some((path, _)) if address.parse::<std::net::SocketAddr>().is_err() => {
                 format!("unix:{path}")

@@ -421,3 +421,21 @@ fn a_spare_shows_the_keys_of_the_store() {
         assert!(info.contains("db0:keys=3,expires=1,") && info.contains("db2:keys=1,"), "{info}");
     }
 }
+
+#[test]
+fn the_leader_reports_the_address_that_a_client_has_at_its_own_node() {
+    let mut group = store_with_spare();
+    group.reply_at(0, "CONFIG SET slowlog-log-slower-than 0");
+    for node in NODES {
+        let mut monitor = group.client(1, "MONITOR");
+        let mut client = group.client(node, "SLOWLOG RESET");
+        let info = group.ask(&mut client, "CLIENT INFO").text();
+        let address = info.split(' ').find_map(|it| it.strip_prefix("addr=")).unwrap();
+        group.ask(&mut client, "SET job 1");
+        let line = group.output(&mut monitor).unwrap().pop().unwrap().text();
+        assert!(line.contains(&format!("[0 {address}] \"SET\"")), "{line}");
+        let entries = group.reply_at(2, "SLOWLOG GET 100");
+        let entry = entries.list().iter().find(|it| it.list()[3].list()[0].text() == "SET");
+        assert_eq!(entry.unwrap().list()[4].text(), address);
+    }
+}

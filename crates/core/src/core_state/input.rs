@@ -167,7 +167,8 @@ impl CoreState {
         let (limits, scratch, now) = (self.view.limits(), self.scratch.clone(), self.view.now());
         let secret = self.hash_secret.clone();
         if self.engine.is_follower() {
-            self.engine.tunnels().record_id(index, self.clients.table().id_of(index));
+            let id = self.clients.table().id_of(index);
+            self.engine.tunnels().record_client(index, id, || self.clients.tcp_address(index));
         }
         let mut connection = self.clients.writable(index);
         let mut at = 0;

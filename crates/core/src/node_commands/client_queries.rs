@@ -7,6 +7,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use super::walks::{Collected, Frame, Walk};
+use crate::clients::Clients;
 use crate::connection::{Connection, Life, List};
 use crate::context::{CoreContext, encoded};
 use crate::core_message::{ClientsQuery, CoreQuery, Slice};
@@ -77,7 +78,7 @@ pub(crate) fn visit_clients(cx: &mut CoreContext<'_>, query: &ClientsQuery) -> S
         }
         looked_at += 1;
         let is_requester = id == query.asker;
-        let client = Client { engine: cx.engine, now: cx.now, connection, id };
+        let client = Client { engine: cx.engine, clients: cx.clients, now: cx.now, connection, id };
         let is_skipped = is_requester && query.filter.skips_requester;
         if connection.life >= Life::Draining || is_skipped || !client.matches(&query.filter) {
             continue;
@@ -101,7 +102,8 @@ pub(super) fn client_info(cx: &CoreContext<'_>, index: u32) -> Vec<u8> {
     let mut line = String::new();
     if let Some(connection) = cx.clients.table().get(index) {
         let id = cx.clients.table().id_of(index);
-        Client { engine: cx.engine, now: cx.now, connection, id }.describe(&mut line);
+        Client { engine: cx.engine, clients: cx.clients, now: cx.now, connection, id }
+            .describe(&mut line);
     }
     encoded(|data| data.bytes(line.as_bytes()))
 }
@@ -110,6 +112,7 @@ pub(super) fn client_info(cx: &CoreContext<'_>, index: u32) -> Vec<u8> {
 #[derive(Clone, Copy)]
 struct Client<'c> {
     engine: &'c Engine,
+    clients: &'c Clients,
     now: Instant,
     connection: &'c Connection,
     id: i64,
@@ -156,7 +159,7 @@ impl Client<'_> {
         };
         let about = self.decoder().map(RespDecoder::about).unwrap_or_default();
         let is_at = || {
-            let [address, listen_address] = connection.addresses();
+            let [address, listen_address] = self.clients.addresses(connection.token.index);
             let ip = address.rsplit_once(':').map_or("", |(ip, _)| ip.trim_matches(['[', ']']));
             let flags = self.flags(&address);
             is(&filter.address, address.as_bytes())
@@ -184,8 +187,8 @@ impl Client<'_> {
 
     /// Writes a line about the connection, with Redis' names.
     fn describe(&self, line: &mut String) {
-        let Self { engine, now, connection, id } = *self;
-        let [address, listen_address] = connection.addresses();
+        let Self { engine, now, connection, id, .. } = *self;
+        let [address, listen_address] = self.clients.addresses(connection.token.index);
         let [channels, patterns, shard_channels] = engine.subscriptions(&connection.session);
         let decoder = self.decoder();
         let about = decoder.map(|decoder| decoder.about()).unwrap_or_default();

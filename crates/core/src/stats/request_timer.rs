@@ -93,7 +93,7 @@ impl RequestTimer {
             }
             _ => String::new(),
         };
-        let [client, _] = connection.addresses();
+        let [client, _] = cx.clients.addresses(index);
         let (core, sent_bytes) = (cx.engine.config().core, sent_bytes as u64);
         let entry = SlowEntry { calls, at: cx.now, core, client, client_name, sent_bytes };
         cx.node.change_slow_log(|slow_log| slow_log.add(entry));

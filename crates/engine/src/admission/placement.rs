@@ -151,7 +151,7 @@ fn reports_store(command: &AdminCommand<'_>) -> bool {
         STORE_SECTIONS.iter().any(|section| name.eq_ignore_ascii_case(section.as_bytes()))
     };
     match *command {
-        AdminCommand::Stats { argument: b"slowlog" }
+        AdminCommand::Stats { argument: b"slowlog" | b"hotkeys" }
         | AdminCommand::Resp(RespQuery::SlowLog(_) | RespQuery::Histograms(_)) => true,
         AdminCommand::Resp(RespQuery::Info(mut sections)) => {
             !sections.0.is_empty() && sections.all(is_about_store)

@@ -33,7 +33,8 @@ pub enum ToLeader<'b> {
         /// The `CLIENT ID` that it takes over.
         client_id: i64,
     },
-    /// A piece of the session's state. [`ToLeader::Begin`] has the last.
+    /// A piece of the session's state. [`ToLeader::Begin`] has the last. Just before [`ToLeader::Open`], it is the
+    /// client's address as text, which a leader of 0.3.0 ignores.
     State(&'b [u8]),
     /// Continues from the session's state. The remote client has executed all earlier input.
     Begin(&'b [u8]),

@@ -1,6 +1,7 @@
 //! The tunnels of one core: opens them to the leader, and ends those that lead elsewhere.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::message::{ToLeader, ToOrigin, TunnelId};
@@ -67,6 +68,8 @@ pub(super) struct Client {
     is_remote: bool,
     /// Its `CLIENT ID`.
     id: i64,
+    /// `None` on a unix socket.
+    address: Option<SocketAddr>,
     /// The earliest term whose leader may get its commands. For a remote client, that follows the term
     /// for which it was opened, so no command runs in a circle.
     term_min: u64,
@@ -129,9 +132,17 @@ impl Tunnels {
         self.timeout = timeout;
     }
 
-    /// Records the `CLIENT ID` of a connection, for its next tunnel.
-    pub fn record_id(&mut self, connection: u32, id: i64) {
-        self.client(connection).id = id;
+    /// Records the `CLIENT ID` of a connection for its next tunnel, and the `address` of a new one.
+    pub fn record_client(
+        &mut self,
+        connection: u32,
+        id: i64,
+        address: impl FnOnce() -> Option<SocketAddr>,
+    ) {
+        let client = self.client(connection);
+        if std::mem::replace(&mut client.id, id) != id {
+            client.address = address();
+        }
     }
 
     /// Records the term for which another node has opened a remote client.
@@ -351,8 +362,11 @@ impl Tunnels {
         {
             self.last_serial = self.last_serial.wrapping_add(1);
             let id = TunnelId { connection, serial: self.last_serial };
-            ToLeader::Open { term, client_id: client.id }
-                .write(id, self.queues.entry(peer).or_default());
+            let queue = self.queues.entry(peer).or_default();
+            if let Some(address) = client.address {
+                ToLeader::State(address.to_string().as_bytes()).write(id, queue);
+            }
+            ToLeader::Open { term, client_id: client.id }.write(id, queue);
             client.tunnel = Some(Box::new(Tunnel::new(id, peer)));
             client.waits_since = None;
             session.tunnel = TunnelUse::Open;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::net::SocketAddr;
 
 use crate::connection::{Connection, Life};
 use crate::context::CoreContext;
@@ -37,6 +38,8 @@ pub(crate) struct RemoteClients {
     clients: Vec<Option<Box<RemoteClient>>>,
     /// The slots whose output may be able to go on.
     sendable: Vec<u32>,
+    /// The client's address for the tunnel that is about to open.
+    address: Option<(Origin, SocketAddr)>,
 }
 
 struct RemoteClient {
@@ -70,9 +73,14 @@ impl RemoteClients {
         links: &mut LinkTable,
     ) -> Result<Option<u32>, CodecError> {
         let Some(&index) = self.slots.get(&origin) else {
-            // Any other message has crossed the `Closed` of its remote client.
-            if let ToLeader::Open { term, client_id } = message {
-                self.open(origin, term, client_id, cx, links);
+            match message {
+                ToLeader::State(text) => {
+                    let address = str::from_utf8(text).ok().and_then(|it| it.parse().ok());
+                    self.address = address.map(|address| (origin, address));
+                }
+                ToLeader::Open { term, client_id } => self.open(origin, term, client_id, cx, links),
+                // It has crossed the `Closed` of its remote client.
+                _ => {}
             }
             return Ok(None);
         };
@@ -115,7 +123,8 @@ impl RemoteClients {
         cx: &mut CoreContext<'_>,
         links: &mut LinkTable,
     ) {
-        let Some(token) = cx.clients.open_remote(client_id, cx.node, cx.now) else {
+        let address = self.address.take().filter(|(it, _)| *it == origin).map(|(_, it)| it);
+        let Some(token) = cx.clients.open_remote(client_id, address, cx.node, cx.now) else {
             return origin.send(ToOrigin::Closed, links);
         };
         let index = token.index as usize;
