@@ -400,6 +400,7 @@ impl ClusterManager {
         self.steer_clock(effects);
         self.watch_horizon(now, effects);
         self.drop_obsolete_roster(now, effects);
+        self.withdraw_loaded_log(now, effects);
         self.bootstrap_cluster(now, effects);
         self.advance_watermark(now, effects);
         self.record_majority(now, effects);

@@ -427,3 +427,21 @@ fn followers_soon_replace_a_leader_that_cannot_store_the_split_that_it_has_propo
         assert_eq!(gap, None, "{delay:?} after the join");
     }
 }
+
+#[test]
+fn a_restarted_node_joins_although_a_member_that_it_has_met_dies_meanwhile() {
+    for has_groups in [false, true] {
+        let mut group = Group::form(1, shape(3, 1, has_groups));
+        assert_eq!(group.call_at(0, &[words("INCR count")]), Ok(vec![Number(1)]));
+        group.simulation.pass(3 * SECOND);
+        group.simulation.crash(1);
+        group.simulation.pass(SECOND);
+        // A clock that is ahead delays the join.
+        group.simulation.start_ahead(1, 3, FOR_GOOD);
+        group.simulation.pass(SECOND * 3 / 2);
+        assert_eq!(group.simulation.node(1).summary(), None);
+        group.simulation.crash(2);
+        group.simulation.pass(GAP_MAX);
+        assert_eq!(group.call_at(0, &[words("INCR count")]), Ok(vec![Number(2)]));
+    }
+}

@@ -8,7 +8,8 @@
 //! **Otherwise they may decide without a dead member** if the logs are *complete*: they have every entry that
 //! their nodes have ever acknowledged. The log then elects a leader as after any crash, and the dead member
 //! joins again like one that had stopped. That member may only be cut off, and would do the same. So a
-//! restarted node names all members that it has heard, and nobody decides without one of those.
+//! restarted node names all members that it has heard, and nobody decides without one of those. If one dies
+//! before the node has joined, the node begins a new boot, which no earlier decision can have admitted.
 
 use std::collections::BTreeMap;
 
@@ -51,6 +52,26 @@ impl ClusterManager {
             effects.extend(
                 self.loaded_log_report().map(|bytes| ManagerEffect::Send { to: member, bytes }),
             );
+        }
+    }
+
+    /// Begins a new boot if this node's report names a dead member, which keeps the live ones from admitting it.
+    pub(in crate::manager) fn withdraw_loaded_log(
+        &mut self,
+        now: Instant,
+        effects: &mut Vec<ManagerEffect>,
+    ) {
+        let is_joining = self.roster().is_none() && !self.leaving;
+        let Some(own) = self.loaded_logs.own.as_ref().filter(|it| is_joining && it.is_complete)
+        else {
+            return;
+        };
+        let dead = own.met.iter().filter(|node| self.is_missing(**node)).count();
+        if (1..own.met.len()).contains(&dead) {
+            let terms = own.terms.clone();
+            let why = "a member has died before this node could join: asking the others again";
+            self.restart(why, self.freshness.recovery_metadata.clone(), now, effects);
+            self.set_loaded_log(terms, true);
         }
     }
 
