@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rand::RngExt;
+use ringlane_config::ClusterConfig;
 use ringlane_harness::cpu;
 use ringlane_replication::shared::LogLimits;
 use ringlane_simulation::{Fault, Simulation};
@@ -26,6 +27,8 @@ struct Setup {
     seed: u64,
     /// How long the first three nodes have run. A new cluster has only one group.
     age: Duration,
+    /// The `--vnodes`.
+    points: u32,
     /// On overloaded hosts, the milliseconds for which each node may wait for a CPU after a turn, and for its disk.
     waits: Option<[u64; 7]>,
 }
@@ -55,6 +58,12 @@ impl Check for Joins {
         let setup = Setup {
             seed: random.random(),
             age: SECOND * random.random_range(0..15),
+            // The default makes hundreds of groups, so only long runs draw it.
+            points: match case % 6 {
+                2 => 20,
+                5 => ClusterConfig::new(([127, 0, 0, 1], 0).into()).points_per_weight,
+                _ => 8,
+            },
             waits: is_overloaded.then(|| {
                 [40, 40, 40, 0, 0, 0, 0].map(|least| pick(&[1, 5, 20, 40], random).max(least))
             }),
@@ -82,7 +91,7 @@ impl Check for Joins {
         cluster.rebalance_bytes_per_second = COPIED_BYTES_PER_SECOND;
         // Waiting for a CPU matters with many groups, and with keys that take many turns to search.
         let small_keys = if setup.waits.is_some() { SMALL_KEYS_PER_TAG } else { 1 };
-        cluster.points_per_weight = if setup.waits.is_some() { 20 } else { 8 };
+        cluster.points_per_weight = setup.points;
         let mut group = Group::form(setup.seed, shape);
         for key in 0..KEYS {
             let small = (0..small_keys).map(|it| format!(" {{{key}}}{it} x"));
