@@ -671,6 +671,7 @@ impl ClusterManager {
             );
             log(effects, false, 0, text);
         }
+        self.review_stopped(&roster);
         self.end_migration(&roster);
         self.admit_data(&roster, effects);
         self.admit_loaded_flushes(roster.lineage, effects);

@@ -114,16 +114,21 @@ fn the_followers_keep_the_keys_that_are_read_on_the_leader() {
 #[test]
 fn with_a_read_quorum_of_1_only_a_member_that_has_stopped_gracefully_is_replaced_by_itself() {
     for (fault, is_replaced) in [(Fault::Restart, true), (Fault::Partition, false)] {
-        let mut shape = Cluster::shape(3, 1);
+        let mut shape = Cluster::shape(4, 1).with_disk();
         let config = shape.config.cluster.as_mut().unwrap();
         config.replication = ClusterConfig::replication(2, 2, 1).unwrap();
         config.leave_timeout = Duration::ZERO;
-        config.forget_after = 5 * SECOND;
+        config.forget_after = 15 * SECOND;
         let mut cluster = Cluster::form(1, shape);
         let counts = || (0..20).map(|key| format!("INCR {key}"));
         cluster.call_all(0, counts());
         cluster.simulation.inject(fault, 2, 3600 * SECOND);
-        cluster.simulation.pass(10 * SECOND);
+        // The news of the stop outlasts a restart of each other node.
+        for node in [0, 1, 3].into_iter().filter(|_| is_replaced) {
+            cluster.simulation.pass(4 * SECOND);
+            cluster.simulation.inject(Fault::Crash, node, SECOND / 2);
+        }
+        cluster.simulation.pass(25 * SECOND);
         let replies = Vec::from_iter(counts().flat_map(|it| cluster.try_all(0, [it]).unwrap()));
         assert_eq!(
             replies.iter().all(|it| *it == Number(2)),

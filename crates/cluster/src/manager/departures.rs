@@ -23,6 +23,8 @@ const DRAIN_MAX: Duration = Duration::from_millis(250);
 pub(super) struct Departures {
     /// Other nodes that are stopping, or have stopped.
     stopping: BTreeMap<NodeKey, Boot>,
+    /// Those that have ended their replicas, while groups still list them and no later boot has joined.
+    stopped: BTreeMap<NodeKey, Boot>,
     /// The cores of this stopping node that have finished their writes, and until when the others
     /// are awaited.
     drained: BTreeSet<usize>,
@@ -67,7 +69,19 @@ impl ClusterManager {
 
     /// Lets the other members replace this node without its promise, since it serves no more reads.
     pub(super) fn announce_stop(&self, effects: &mut Vec<ManagerEffect>) {
-        self.send_to_all(&NodeMessage::Leave(LeaveMessage::Stopped(self.identity().boot)), effects);
+        self.send_stopped(self.identity().key, self.identity().boot, effects);
+    }
+
+    fn send_stopped(&self, node: NodeKey, boot: Boot, effects: &mut Vec<ManagerEffect>) {
+        let stamp = self.roster().map_or(0, |roster| roster.digest());
+        self.send_to_all(&NodeMessage::Leave(LeaveMessage::Stopped { node, boot, stamp }), effects);
+    }
+
+    /// Forgets the stops that `roster` has outdated. It has to see every roster.
+    pub(super) fn review_stopped(&mut self, roster: &Roster) {
+        self.departures.stopped.retain(|node, boot| {
+            roster.has_replica_on(*node) && roster.member(*node).is_none_or(|it| it.boot <= *boot)
+        });
     }
 
     /// Stops waiting for a stopped member when its time is up, or the members change again, as by its return.
@@ -157,6 +171,10 @@ impl ClusterManager {
             let is_cluster_stopping = self.settings.keeps_data && !self.leaves_a_quorum();
             effects.push(ManagerEffect::Notice(ManagerNotice::Leaving { is_cluster_stopping }));
         }
+        // A member that restarts has to learn of them again.
+        for (&node, &boot) in &self.departures.stopped {
+            self.send_stopped(node, boot, effects);
+        }
         self.departures.stopping.retain(|node, boot| {
             self.known.get(node).is_some_and(|known| known.identity.boot == *boot)
         });
@@ -190,10 +208,17 @@ impl ClusterManager {
         now: Instant,
         effects: &mut Vec<ManagerEffect>,
     ) {
-        if let LeaveMessage::Stopped(boot) = message
-            && self.known.get(&from).is_some_and(|known| known.identity.boot == boot)
+        if let LeaveMessage::Stopped { node, boot, stamp } = message
+            && let Some(roster) = self.roster().cloned()
         {
-            effects.push(ManagerEffect::Notice(ManagerNotice::Stopped { node: from, boot }));
+            let is_current = match node == from {
+                true => self.known.get(&from).is_some_and(|known| known.identity.boot == boot),
+                false => roster.digest() == stamp,
+            };
+            if is_current && self.departures.stopped.insert(node, boot) != Some(boot) {
+                effects.push(ManagerEffect::Notice(ManagerNotice::Stopped { node, boot }));
+            }
+            self.review_stopped(&roster);
         }
         let Some(roster) = self.roster().filter(|it| it.member(from).is_some()) else { return };
         match message {

@@ -12,9 +12,16 @@ pub enum LeaveMessage<'b> {
     /// Between cluster managers: this boot is about to stop, and keeps its data for the next. Release 0.3.0
     /// skips this as unknown, so it needs a frame of its own.
     WillReturn(Boot),
-    /// Between cluster managers: this boot has ended its replicas, and serves no further read. It needs a frame of
+    /// Between cluster managers: a node has ended its replicas, and serves no further read. It needs a frame of
     /// its own too.
-    Stopped(Boot),
+    Stopped {
+        /// The sender, or a node that has told it so.
+        node: NodeKey,
+        /// The incarnation that has stopped.
+        boot: Boot,
+        /// Digest of the sender's roster, up to which no later boot has been admitted.
+        stamp: u64,
+    },
     /// Between cluster managers: an operator has removed a dead node.
     Forgotten(ForgottenNode),
     /// Asks which of the sender's records the receiver lacks.
@@ -74,7 +81,7 @@ impl<'b> LeaveMessage<'b> {
         match *self {
             Self::Stopping(boot) => put(0, &[boot.0], &[]),
             Self::WillReturn(boot) => put(6, &[boot.0], &[]),
-            Self::Stopped(boot) => put(7, &[boot.0], &[]),
+            Self::Stopped { node, boot, stamp } => put(7, &[node.0, boot.0, stamp], &[]),
             Self::Forgotten(it) => put(1, &[it.node.0, it.boot.0, it.epoch], &[]),
             Self::Offer { ticket, stamp, entries } => put(2, &[ticket, stamp], entries),
             Self::OfferReply { ticket, needed } => put(3, &[ticket], needed),
@@ -108,7 +115,11 @@ impl<'b> LeaveMessage<'b> {
                 is_released: reader.u8()? == 1,
             },
             6 => Self::WillReturn(Boot(reader.u64()?)),
-            7 => Self::Stopped(Boot(reader.u64()?)),
+            7 => Self::Stopped {
+                node: NodeKey(reader.u64()?),
+                boot: Boot(reader.u64()?),
+                stamp: reader.u64()?,
+            },
             _ => return Err(CodecError::Unknown),
         })
     }
@@ -124,7 +135,7 @@ mod tests {
         for message in [
             LeaveMessage::Stopping(Boot(1)),
             LeaveMessage::WillReturn(Boot(1)),
-            LeaveMessage::Stopped(Boot(1)),
+            LeaveMessage::Stopped { node: NodeKey(1), boot: Boot(2), stamp: 3 },
             LeaveMessage::Forgotten(ForgottenNode { node: NodeKey(1), boot: Boot(2), epoch: 3 }),
             LeaveMessage::Offer { ticket: 1, stamp: 2, entries: b"entries" },
             LeaveMessage::OfferReply { ticket: 1, needed: &[0, 1] },

@@ -148,7 +148,7 @@ impl RangeTransfers {
             }
             LeaveMessage::Stopping(_)
             | LeaveMessage::Forgotten(_)
-            | LeaveMessage::Stopped(_)
+            | LeaveMessage::Stopped { .. }
             | LeaveMessage::WillReturn(_) => shared.counters.malformed += 1,
         }
     }
