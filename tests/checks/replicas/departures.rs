@@ -1,7 +1,7 @@
 //! Scripted cases of members that are gone for good.
 
 use ringlane_config::ClusterConfig;
-use ringlane_simulation::{Fault, Shape};
+use ringlane_simulation::{Fault, Shape, Simulation};
 use ringlane_types::scan_cursor::KeyCursor;
 
 use super::cases::{SECOND, form};
@@ -35,7 +35,14 @@ fn a_leader_names_the_departed_member_that_it_waits_for_until_that_is_forgotten(
         ClusterConfig::replication(3, 3, 1).unwrap();
     let mut group = form(shape);
     group.call("SET key value");
-    drain(&mut group, 2);
+    // It dies as it leaves, and so cannot announce that it serves no more reads.
+    assert!(group.simulation.leave(2));
+    let has_left = |it: &Simulation| {
+        it.nodes[0].as_ref().unwrap().state.members().unwrap().ring_nodes.len() == 2
+    };
+    group.simulation.wait_for("the node has left the roster", has_left).unwrap();
+    group.simulation.crash(2);
+    group.simulation.pass(2 * SECOND);
     group.simulation.inject(Fault::Crash, 0, SECOND);
     group.simulation.pass(5 * SECOND);
     group.simulation.grow();

@@ -15,13 +15,14 @@ use ringlane_cluster_types::term::NodeId;
 use ringlane_metrics::stats::{distribution, status};
 use ringlane_replication::host::Host;
 use ringlane_replication::shared::SharedReplication;
+use ringlane_replication::succession::Troubles;
 use ringlane_ring::{Point, RING_LENGTH};
 
 mod copy_meter;
 
 /// How often [`ConditionWatch::review`] is to be called. Clients may be waiting for the news of a stall.
 pub const REVIEW_EVERY: Duration = Duration::from_millis(250);
-/// The least time between two reports, unless a stall begins or ends. That is every fourth review.
+/// The least time between two reports, unless one of the [`Troubles`] begins or ends. That is every fourth review.
 const REPORT_PAUSE: Duration = Duration::from_millis(900);
 /// A disk that takes nothing for this long is a problem.
 const DISK_STALL_MAX: Duration = Duration::from_secs(2);
@@ -35,8 +36,8 @@ const STUCK_REVIEWS: u32 = 8;
 pub struct ConditionWatch {
     /// The uptime from which the next report is due.
     report_at: Duration,
-    /// Whether the disk and whether a core had stalled at the last review.
-    stalls: NodeCondition,
+    /// The problems that make this node a poor leader, as of the last review.
+    troubles: NodeCondition,
     meter: CopyMeter,
     /// The replicated log has copied keys since the node was last settled. It copies a few groups at a time.
     is_copying_groups: bool,
@@ -52,19 +53,21 @@ pub struct ConditionWatch {
 }
 
 impl ConditionWatch {
-    /// Passes the stalls of all members on to the replicator. Returns this node's condition if a report is due.
+    /// Passes the troubles of all members on to the replicator. Returns this node's condition if a report is due.
     pub fn review(&mut self, node: &SharedNode, manager: &ClusterManager) -> Option<NodeCondition> {
-        let before = self.stalls;
+        let before = self.troubles;
         if let Some(log) = node.running_log() {
             let is_disk_stalled = self.has_disk_stalled(node) || log.status().is_disk_stalled;
-            self.stalls = NodeCondition::default()
+            let silent =
+                BTreeSet::from_iter(manager.silent_nodes(node.clock.now()).map(NodeId::from));
+            self.troubles = NodeCondition::default()
                 .with(Problem::StalledLog, is_disk_stalled)
-                .with(Problem::StuckCore, self.has_stuck_core(node));
-            let with = |problem| nodes_with(problem, self.stalls, manager);
-            log.status().troubles.stalled = &with(Problem::StalledLog) | &with(Problem::StuckCore);
+                .with(Problem::StuckCore, self.has_stuck_core(node))
+                .with(Problem::BrokenLink, !silent.is_empty());
+            log.status().troubles = troubles(self.troubles, silent, manager);
         }
         let uptime = node.clock.uptime();
-        if uptime < self.report_at && self.stalls == before {
+        if uptime < self.report_at && self.troubles == before {
             return None;
         }
         self.report_at = uptime + REPORT_PAUSE;
@@ -86,8 +89,6 @@ impl ConditionWatch {
             if !lags.is_empty() {
                 node.announce_lags(&lags);
             }
-            let silent =
-                BTreeSet::from_iter(manager.silent_nodes(node.clock.now()).map(NodeId::from));
             if let Some(journal) = node.journal.as_ref().filter(|_| self.pending.is_none()) {
                 journal.is_probe_due.store(true, Relaxed);
             }
@@ -95,13 +96,10 @@ impl ConditionWatch {
                 node.announce_key_counts(&cores, manager);
             }
             condition = condition
-                .with(Problem::StalledLog, self.stalls.has(Problem::StalledLog))
-                .with(Problem::StuckCore, self.stalls.has(Problem::StuckCore))
-                .with(Problem::LaggingReplica, lag >= Some(LAG_MAX))
-                .with(Problem::BrokenLink, !silent.is_empty());
-            let troubles = &mut log.status().troubles;
-            troubles.broken_links = nodes_with(Problem::BrokenLink, condition, manager);
-            troubles.silent = silent;
+                .with(Problem::StalledLog, self.troubles.has(Problem::StalledLog))
+                .with(Problem::StuckCore, self.troubles.has(Problem::StuckCore))
+                .with(Problem::BrokenLink, self.troubles.has(Problem::BrokenLink))
+                .with(Problem::LaggingReplica, lag >= Some(LAG_MAX));
         }
         condition.ports = RolePorts {
             sentinel: node.config.sentinel_port(),
@@ -205,11 +203,16 @@ impl ConditionWatch {
     }
 }
 
-/// The members that have a `problem`, given this node's `own` condition.
-fn nodes_with(problem: Problem, own: NodeCondition, manager: &ClusterManager) -> BTreeSet<NodeId> {
+/// The problems of all members that bear on who should lead, given this node's `own` condition.
+fn troubles(own: NodeCondition, silent: BTreeSet<NodeId>, manager: &ClusterManager) -> Troubles {
     let members = manager.roster().into_iter().flat_map(|roster| roster.members());
     let condition = |key| if key == manager.identity().key { own } else { manager.condition(key) };
-    members.filter(|it| condition(it.key).has(problem)).map(|it| it.key.into()).collect()
+    let with = |problem| -> BTreeSet<_> {
+        let troubled = members.clone().filter(|member| condition(member.key).has(problem));
+        troubled.map(|member| member.key.into()).collect()
+    };
+    let stalled = &with(Problem::StalledLog) | &with(Problem::StuckCore);
+    Troubles { stalled, broken_links: with(Problem::BrokenLink), silent }
 }
 
 /// Estimates the size of one copy of all keys, from the usage of the other members and the parts of
