@@ -124,7 +124,7 @@ impl Check for Liveness {
             victim: pick(&[0, 0, 1, 2], random),
             restart: pick(&[Fault::Crash, Fault::Restart], random),
             join_after: random.random_bool(0.25).then(|| SECOND * random.random_range(0..6)),
-            period: if number / 20 % 8 == 0 { PAUSE } else { 4 * PAUSE },
+            period: if (number / 20).is_multiple_of(8) { PAUSE } else { 4 * PAUSE },
         };
         let steps = (0..random.random_range(0..3)).map(|_| {
             let node = random.random_range(0..5);

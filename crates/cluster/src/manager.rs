@@ -320,9 +320,7 @@ impl ClusterManager {
             ManagerEvent::Usage(usage) => self.share_usage(usage, effects),
             ManagerEvent::Condition(condition) => self.share_condition(condition, now, effects),
             ManagerEvent::Forget(node) => self.forget(node, now, effects),
-            ManagerEvent::Released { core, epoch } => {
-                self.departures.released.insert(core, epoch);
-            }
+            ManagerEvent::Released { core, epoch } => self.on_released(core, epoch),
             ManagerEvent::WillReturn => self.announce_return(effects),
             ManagerEvent::Leave => self.leave(now, effects),
             ManagerEvent::ReplicasEnded => self.announce_stop(effects),

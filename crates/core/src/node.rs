@@ -679,13 +679,13 @@ impl SharedNode {
 
     /// Whether a stopping node may end its links. Clients with unread replies delay that for two seconds.
     pub fn has_closed_clients(&self) -> bool {
-        self.connections.load(Ordering::Relaxed) == 0 && self.has_ended_lone_reads() != Some(false)
+        self.connections.load(Ordering::Relaxed) == 0 && self.has_ended_replicas() != Some(false)
             || self.stopping_for() >= Duration::from_secs(2)
     }
 
     /// With a read quorum of 1, whether a stopping node has ended its replicas of the log. The other members cannot
     /// replace it unless they learn of that.
-    pub fn has_ended_lone_reads(&self) -> Option<bool> {
+    pub fn has_ended_replicas(&self) -> Option<bool> {
         let read_quorum = self.settings().cluster.as_ref()?.replication.read_quorum();
         let log = self.running_log().filter(|_| read_quorum == 1)?;
         Some(log.has_ended.load(Ordering::SeqCst))

@@ -348,7 +348,7 @@ fn complete_command(cx: &mut CoreContext<'_>, command: PendingCommand, mesh: &mu
         Gather::Stats(topic) => return reply_to_stats(cx, to, topic, &cores),
         Gather::Info { sections, redis_cluster, appearance } => {
             let mut reply = Vec::new();
-            cx.node.show_keys_of_store(&mut cores);
+            cx.node.adopt_key_counts(&mut cores);
             with_snapshot(cx.node, cx.now, &cores, |snapshot| {
                 let snapshot = &Snapshot { redis_cluster, ..*snapshot };
                 let outages = Some(cx.node.key_outages.load(std::sync::atomic::Ordering::Relaxed));

@@ -30,7 +30,7 @@ pub(super) struct Departures {
     drained: BTreeSet<usize>,
     drain_until: Instant,
     /// For each core of this node, the epoch in which no other node depends on it.
-    pub released: BTreeMap<usize, Option<u64>>,
+    released: BTreeMap<usize, Option<u64>>,
     /// The last epoch that has changed more than the terms of several groups.
     pub members_epoch: u64,
     /// Members that an operator has asked this node to forget.
@@ -110,6 +110,11 @@ impl ClusterManager {
         if self.departures.drained.len() == self.settings.core_count {
             self.round(now, effects);
         }
+    }
+
+    /// Records the `epoch` in which no other node depends on a core.
+    pub(super) fn on_released(&mut self, core: usize, epoch: Option<u64>) {
+        self.departures.released.insert(core, epoch);
     }
 
     /// Whether this node's removal waits for writes that it coordinates. If so, schedules a round

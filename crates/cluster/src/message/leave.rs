@@ -15,7 +15,7 @@ pub enum LeaveMessage<'b> {
     /// Between cluster managers: a node has ended its replicas, and serves no further read. It needs a frame of
     /// its own too.
     Stopped {
-        /// The sender, or a node that has told it so.
+        /// The sender, or a node whose stop it has heard of.
         node: NodeKey,
         /// The incarnation that has stopped.
         boot: Boot,

@@ -178,7 +178,7 @@ impl Simulation {
             && (is_stopping || !control.manager.is_needed())
             && self.has_closed_clients(at)
         {
-            if self.node(at).state.has_ended_lone_reads() == Some(true) {
+            if self.node(at).state.has_ended_replicas() == Some(true) {
                 self.manage(at, ManagerEvent::ReplicasEnded);
             }
             self.manage(at, ManagerEvent::Shutdown);

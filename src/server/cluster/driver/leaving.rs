@@ -145,7 +145,7 @@ async fn stop(driver: &Rc<ClusterDriver>) {
     if !are_stored && let count @ 1.. = node.provisional_writes() {
         log::warn!(kind = "stop"; "{count} writes with the consistency one are lost: they have reached no write quorum");
     }
-    if node.has_ended_lone_reads() == Some(true) {
+    if node.has_ended_replicas() == Some(true) {
         driver.event(ManagerEvent::ReplicasEnded);
         // The shutdown ends the links, and must not overtake this message.
         tasks::sleep(CLOSING_STEP).await;

@@ -80,7 +80,7 @@ impl SharedNode {
     }
 
     /// On a spare or router of a store, replaces the numbers of keys with those that the leader has announced.
-    pub(crate) fn show_keys_of_store(&self, cores: &mut [CoreStats]) {
+    pub(crate) fn adopt_key_counts(&self, cores: &mut [CoreStats]) {
         let Some((view, cluster)) = self.members().zip(self.config.cluster.as_ref()) else {
             return;
         };
