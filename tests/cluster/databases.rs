@@ -200,7 +200,7 @@ fn use_any_key_of_database_0(pinned: &str, is_strict: bool) {
     }
 
     let holders = Vec::from_iter(
-        cluster.up().filter(|it| it.client().info("keyspace").contains("db0")).map(|it| &*it.id),
+        cluster.up().filter(|it| it.client().stats()["curr_items"] != "0").map(|it| &*it.id),
     );
     assert_eq!(holders.len(), 3);
     let shown = crate::admin::shown(&cluster.nodes[0], &["ring", "a", "b", "c", "d"]);

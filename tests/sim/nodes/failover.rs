@@ -133,6 +133,8 @@ fn short_timers(cluster: &mut ClusterConfig) {
 #[test]
 fn service_returns_within_three_seconds_of_a_crash() {
     let crash_and_restart = |mut scene: Scene| {
+        // A store rightly closes the connection of a write that is in flight.
+        scene.simulation.pass(PAUSE);
         scene.simulation.crash(2);
         scene.assert_recovery("crash", &[0, 1]);
         scene.simulation.start(2);
