@@ -28,7 +28,10 @@ fn nodes(hosts: [Ipv4Addr; 3], directory: &Path, read_quorum: u8, more: &str) ->
 }
 
 fn form(hosts: [Ipv4Addr; 3], directory: &Path, read_quorum: u8, more: &str) -> Cluster {
-    Cluster::of(nodes(hosts, directory, read_quorum, more))
+    let cluster = Cluster::of(nodes(hosts, directory, read_quorum, more));
+    // The first election of a new cluster needs every node.
+    wait_for("the first term", || cluster.nodes[0].client().ask("DEL absent") == ":0");
+    cluster
 }
 
 #[test]
