@@ -29,6 +29,12 @@ impl FlushCounts {
         first.fold(Databases::NONE, Databases::with)
     }
 
+    /// Whether `core` has yet to log any flush that another core has logged.
+    #[inline]
+    pub fn has_pending(&self, core: usize) -> bool {
+        !self.by_core.is_empty() && self.by_core.get(core) != Some(&self.most)
+    }
+
     /// Whether `core` has yet to log a flush of `database` that another core has logged.
     #[inline]
     pub fn is_pending(&self, core: usize, database: Database) -> bool {

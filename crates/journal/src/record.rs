@@ -336,6 +336,22 @@ fn delta<'b>(kind: u8, reader: &mut Reader<'b>) -> Result<Delta<'b>, CodecError>
     Ok(Delta { before, after, deadline, marks, call })
 }
 
+/// Returns what follows the first record of `bytes`, if that is about a key. Only its lengths are read.
+#[inline]
+fn after_key_record(bytes: &[u8]) -> Option<&[u8]> {
+    let (&[kind, _, low, high], rest) = bytes.split_first_chunk()?;
+    let key_bytes = usize::from(u16::from_le_bytes([low, high]));
+    let optional = |flag: u8, bytes: usize| if kind & flag != 0 { bytes } else { 0 };
+    let fixed_bytes = match kind & KIND {
+        ITEM => 10 + optional(HAS_FLAGS, 4) + optional(HAS_DEADLINE, 8) + optional(HAS_TOKEN, 8),
+        DELTA => 19 + optional(IS_LATER_PART, 8),
+        GONE => return rest.get(key_bytes + 8..),
+        _ => return None,
+    };
+    let (length, rest) = rest.get(key_bytes + fixed_bytes..)?.split_first_chunk()?;
+    rest.get(u32::from_le_bytes(*length) as usize..)
+}
+
 /// An iterator over encoded records, which ends after the first error.
 #[derive(Clone, Copy, Debug)]
 pub struct JournalRecords<'b>(Reader<'b>);
@@ -344,6 +360,18 @@ impl<'b> JournalRecords<'b> {
     /// Iterates over the records in `bytes`.
     pub fn new(bytes: &'b [u8]) -> Self {
         Self(Reader::new(bytes))
+    }
+
+    /// Iterates over the records that are not about a key. The others are neither decoded nor checked.
+    pub fn without_keys(mut self) -> impl Iterator<Item = Result<JournalRecord<'b>, CodecError>> {
+        std::iter::from_fn(move || {
+            let mut rest = self.0.rest();
+            while let Some(after) = after_key_record(rest) {
+                rest = after;
+            }
+            self.0 = Reader::new(rest);
+            self.next()
+        })
     }
 
     /// Iterates over the records, each with the bytes that encode it.
@@ -363,5 +391,46 @@ impl<'b> Iterator for JournalRecords<'b> {
     fn next(&mut self) -> Option<Self::Item> {
         let reader = &mut self.0;
         (reader.left() > 0).then(|| JournalRecord::read(reader).inspect_err(|_| _ = reader.rest()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A record about a key for each combination of optional fields.
+    fn key_states() -> Vec<KeyState<'static>> {
+        let mut states = vec![KeyState::Gone(None), KeyState::Gone(Some(9))];
+        for options in 0..16 {
+            let has = |bit: u8| options & bit != 0;
+            let deadline = if has(1) { Deadline::from_millis(5) } else { Deadline::NEVER };
+            let item = JournalItem {
+                is_first: has(2),
+                value_type: ValueType::String,
+                marks: 0,
+                flags: has(4).into(),
+                version: 7,
+                deadline,
+                token: has(8).then_some(3),
+            };
+            let call = has(4).then(|| Call::new(KeyCommand::SetRange, Arguments(b"$1\r\n0\r\n")));
+            let delta = Delta { before: has(2).then_some(6), after: 7, deadline, marks: 0, call };
+            states.extend([KeyState::Item(item, b"value"), KeyState::Amended(delta)]);
+        }
+        states
+    }
+
+    #[test]
+    fn records_about_keys_can_be_skipped() {
+        let others = [JournalRecord::Mark(b"mark"), JournalRecord::Clear];
+        for state in key_states() {
+            let key = JournalRecord::Key(Key::from(b"key"), state);
+            let mut bytes = Vec::new();
+            [key, others[0], key, key, others[1], key].iter().for_each(|it| it.put(&mut bytes));
+            let found = Vec::from_iter(JournalRecords::new(&bytes).without_keys());
+            assert_eq!(found, others.map(Ok), "{state:?}");
+            let cut_short = JournalRecords::new(&bytes[..bytes.len() - 1]);
+            assert!(cut_short.without_keys().last().is_some_and(|it| it.is_err()), "{state:?}");
+        }
     }
 }

@@ -29,20 +29,22 @@ pub(crate) struct Leader {
     term: Term,
     /// In the order of the members. The leader is among them.
     replies: Vec<Replies>,
-    /// The last round before this term. The commit of the term's first entry confirms it.
-    inherited_round: u64,
+    /// What the quorums have reached, by those replies.
+    reached: Replies,
     /// The learner has stored an entry of this term.
     has_learner_entered: bool,
 }
 
 impl Leader {
+    /// The commit of the term's first entry confirms the `inherited_round`, the last one before this term.
     pub(crate) fn new(term: Term, inherited_round: u64) -> Self {
         assert!(
             term.members.nodes().contains(&term.leader),
             "LeaderIsElected: a leader is a member"
         );
         let replies = vec![Replies::default(); term.members.nodes().len()];
-        Self { term, replies, inherited_round, has_learner_entered: false }
+        let reached = Replies { stored: 0, confirmed: inherited_round };
+        Self { term, replies, reached, has_learner_entered: false }
     }
 
     pub(crate) fn term(&self) -> &Term {
@@ -81,12 +83,15 @@ impl Leader {
         self.has_learner_entered |= self.term.learner == Some(node);
         if let Some(place) = self.place_of(node) {
             self.replies[place].stored = self.replies[place].stored.max(position.index);
+            self.reached.stored = self.reached_by(self.term.members.write_quorum(), |it| it.stored);
         }
     }
 
     pub(crate) fn on_confirmed(&mut self, node: NodeId, round: u64) {
         if let Some(place) = self.place_of(node) {
             self.replies[place].confirmed = self.replies[place].confirmed.max(round);
+            let reached = self.reached_by(self.term.members.read_quorum(), |it| it.confirmed);
+            self.reached.confirmed = self.reached.confirmed.max(reached);
         }
     }
 
@@ -112,13 +117,12 @@ impl Leader {
 
     /// The index up to which W members have stored the log; 0 until they have entered the term.
     pub(crate) fn committed(&self) -> u64 {
-        self.reached_by(self.term.members.write_quorum(), |it| it.stored)
+        self.reached.stored
     }
 
     /// The last round that R members have confirmed.
     pub(crate) fn confirmed(&self) -> u64 {
-        let round = self.reached_by(self.term.members.read_quorum(), |it| it.confirmed);
-        round.max(self.inherited_round)
+        self.reached.confirmed
     }
 
     /// The highest value that at least `quorum` members have reached.

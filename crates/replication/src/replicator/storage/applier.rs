@@ -11,7 +11,7 @@ use std::sync::mpsc::Sender;
 
 use super::copies::keys_of;
 use super::group_state::{GroupState, put_header};
-use super::ledger::Ledger;
+use super::ledger::{CHECKPOINT_BYTES, Ledger};
 use crate::checkpoint::Definitions;
 use crate::cores::Cores;
 use crate::protocol::{Change, NotStored, Progress};
@@ -239,7 +239,6 @@ impl Applier {
         }
         let mut clearing = Vec::new();
         let layout = self.state.layout.shown;
-        let mut has_libraries = false;
         let records = match change {
             Change::Executed(records) | Change::Apply(records) | Change::Remove(records) => records,
             Change::Clear | Change::Discard => {
@@ -249,28 +248,13 @@ impl Applier {
                 &clearing
             }
         };
-        for (record, encoded) in JournalRecords::new(records).with_encoding() {
-            let record = record.map_err(|_| NotStored)?;
-            match record {
-                JournalRecord::Key(..) | JournalRecord::Flush(..)
-                    if matches!(change, Change::Executed(_)) => {}
-                JournalRecord::Key(key, state) if self.lacks_base(key, &state) => {}
-                JournalRecord::Key(key, _) => {
-                    let Shards { points, hash_seed, core_count, .. } = self.shards;
-                    let core = core_of(key.placed_as(points.pinned), hash_seed, core_count as u32);
-                    self.stage(core as usize, encoded);
-                }
-                JournalRecord::Flush(..) | JournalRecord::Clear => {
-                    (0..self.shards.core_count).for_each(|core| self.stage(core, encoded));
-                }
-                // No request logs this record, and the cores of a store cannot carry it out.
-                JournalRecord::Drop(_) if matches!(change, Change::Apply(_)) => {
-                    return Err(NotStored);
-                }
-                JournalRecord::Drop(_) => self.steps.push_back(Step::Drop),
-                other => has_libraries |= matches!(other, JournalRecord::Libraries { .. }),
+        let mut has_libraries = false;
+        if let Change::Executed(_) = change {
+            for record in JournalRecords::new(records).without_keys() {
+                self.state.apply(&record.map_err(|_| NotStored)?);
             }
-            self.state.apply(&record);
+        } else {
+            has_libraries = self.stage_all(records, matches!(change, Change::Apply(_)))?;
         }
         self.has_no_keys = matches!(change, Change::Clear | Change::Discard);
         if !matches!(change, Change::Executed(_) | Change::Apply(_)) {
@@ -287,9 +271,10 @@ impl Applier {
         round.drops_keys |= round.begins_copy || round.ends_empty;
         if !matches!(change, Change::Executed(_)) {
             round.has_layout |= self.state.layout.shown != layout;
-            round.has_libraries |= has_libraries;
         }
+        round.has_libraries |= has_libraries;
         if self.shards.has_disk {
+            round.records.reserve(records.len() + CHECKPOINT_BYTES);
             round.records.extend_from_slice(records);
         }
         if let Change::Remove(keys) = change {
@@ -297,6 +282,31 @@ impl Applier {
         }
         self.is_copying &= progress.data.is_none();
         Ok(())
+    }
+
+    /// Divides `records` among the cores. Returns whether they change the function libraries.
+    fn stage_all(&mut self, records: &[u8], are_received: bool) -> Result<bool, NotStored> {
+        let mut has_libraries = false;
+        for (record, encoded) in JournalRecords::new(records).with_encoding() {
+            let record = record.map_err(|_| NotStored)?;
+            match record {
+                JournalRecord::Key(key, state) if self.lacks_base(key, &state) => {}
+                JournalRecord::Key(key, _) => {
+                    let Shards { points, hash_seed, core_count, .. } = self.shards;
+                    let core = core_of(key.placed_as(points.pinned), hash_seed, core_count as u32);
+                    self.stage(core as usize, encoded);
+                }
+                JournalRecord::Flush(..) | JournalRecord::Clear => {
+                    (0..self.shards.core_count).for_each(|core| self.stage(core, encoded));
+                }
+                // No request logs this record, and the cores of a store cannot carry it out.
+                JournalRecord::Drop(_) if are_received => return Err(NotStored),
+                JournalRecord::Drop(_) => self.steps.push_back(Step::Drop),
+                other => has_libraries |= matches!(other, JournalRecord::Libraries { .. }),
+            }
+            self.state.apply(&record);
+        }
+        Ok(has_libraries)
     }
 
     /// Appends the records that remove all that the node has of the group.

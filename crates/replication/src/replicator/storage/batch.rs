@@ -89,11 +89,8 @@ impl Batch {
         next_version: u64,
         opened: i32,
     ) {
-        let stays = |record| match record {
-            Ok(JournalRecord::Key(key, _)) => !self.flushes.is_pending(core as usize, key.database),
-            _ => false,
-        };
-        match JournalRecords::new(&bytes).all(stays) {
+        let has_only_keys = JournalRecords::new(&bytes).without_keys().next().is_none();
+        match has_only_keys && !self.flushes.has_pending(core as usize) {
             true => append(&mut self.records, bytes),
             false => self.add_converted(core, &bytes),
         }

@@ -21,6 +21,8 @@ use ringlane_types::time::Instant;
 /// With several groups, the whole checkpoint is repeated after this many times its size in other records. What follows
 /// a damaged segment then soon has one too.
 const WHOLE_EVERY: usize = 32;
+/// Holds the usual checkpoint of one group, so that no buffer has to grow for it.
+pub(crate) const CHECKPOINT_BYTES: usize = 512;
 /// A disk that takes nothing for this many heartbeats is not merely slow.
 const STALL_HEARTBEATS: u32 = 4;
 /// A long write has four heartbeats more for each of these, as its commit has a second.
@@ -266,7 +268,7 @@ impl Ledger {
             .and_then(|(it, row)| it.patch(row, on_disk(&groups[row]), *time, &mut records))
             .is_none()
         {
-            let mut mark = Vec::new();
+            let mut mark = Vec::with_capacity(CHECKPOINT_BYTES);
             let mut rows = Vec::new();
             let put_progress = |group: &GroupCheckpoint, out: &mut Vec<u8>| {
                 let start = out.len();

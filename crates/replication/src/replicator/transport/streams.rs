@@ -135,7 +135,7 @@ impl Streams {
                 has_gained |= was_full && outbox.has_capacity();
             }
         }
-        for node in std::mem::take(&mut self.broken) {
+        while let Some(node) = self.broken.pop_first() {
             log::warn!(kind = "members";
                 "closing the link to node {:016x}: it does not read the log, or garbles it", node.0);
             links.close(replicator_of(node));
