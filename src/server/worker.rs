@@ -32,8 +32,8 @@ pub(super) use moving::MovingCore;
 
 /// With fewer events in a turn, prefetching has too little to overlap.
 const PREFETCHED_EVENTS_MIN: usize = 4;
-/// How long a batch waits for another thread's core: a few turns. After that, it uses the mesh.
-const LOAN_PATIENCE: Duration = Duration::from_millis(5);
+/// How long a batch waits for another thread's core: a few turns full of scripts. After that, it uses the mesh.
+const LOAN_PATIENCE: Duration = Duration::from_millis(20);
 
 /// The parts of the back end that belong to one core, and move with it.
 pub(super) struct CoreEdge {

@@ -449,8 +449,7 @@ impl Engine {
             self.poll_busy_scripts();
         }
         if session.user.is_some() {
-            let is_command =
-                !matches!(beyond, None | Some(Step::Incomplete)) && !session.has_waited();
+            let is_command = !matches!(beyond, None | Some(Step::Incomplete)) && session.waits == 0;
             self.traffic.of_users += batch.len() as u64 + u64::from(is_command);
         }
         if let Some(quorums) = self.admission.quorums

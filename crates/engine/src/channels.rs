@@ -72,7 +72,8 @@ impl Engine {
                     return Some(Stop::HeldBack);
                 }
                 if !self.admission.has_busy_script() {
-                    self.begin_publication(session, form, [channel, message], context, out, outbox);
+                    self.caller(session, context, out, outbox)
+                        .begin_alone(form, &[channel, message]);
                 } else if form.has_reply() {
                     self.commands.record_code(&BUSY[1..]);
                     out.bytes(BUSY);

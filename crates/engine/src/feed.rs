@@ -8,6 +8,7 @@ use crate::multi_key::MultiKey;
 use crate::observers::timing;
 use crate::sequencer::awaited_keys::is_same_push;
 use crate::storage::{CLUSTERED, STANDALONE};
+use crate::transaction::execution::Obstacle;
 use crate::tunnel::Next;
 use crate::{
     BATCH, Batch, BoundedOutput, Engine, EngineConfig, InputState, Outbox, ParsedRequest, Progress,
@@ -16,7 +17,9 @@ use crate::{
 use ringlane_protocol::command_stats::CommandId;
 use ringlane_protocol::pipeline::{Pipeline, REPLY_LIMIT_BYTES_MIN};
 use ringlane_protocol::resp::TransactionCommand;
-use ringlane_protocol::{AdminCommand, Context, ImmediateReply, ReplyContext, Step, probable_key};
+use ringlane_protocol::{
+    AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step, probable_key,
+};
 use ringlane_ring::Point;
 use ringlane_shard::Shard;
 use ringlane_types::hash::{KeyHash, core_of};
@@ -34,7 +37,7 @@ const BRIEF_INPUT_BYTES: usize = 32;
 /// Maximum inputs whose first keys are prefetched together; more would thrash the CPU caches.
 const INPUTS_AHEAD_MAX: usize = 128;
 /// Shards smaller than this together fit in the CPU caches and need no prefetching.
-const CACHED_BYTES_MAX: usize = 4 << 20;
+pub(crate) const CACHED_BYTES_MAX: usize = 4 << 20;
 
 impl Engine {
     /// Processes complete requests from `input` until the input ends or processing must stop, and
@@ -78,6 +81,9 @@ impl Engine {
                     return Progress { consumed: at, stop };
                 }
                 capacity = 1;
+            }
+            if self.awaits_long_value(session, &input[at..], outbox) {
+                return Progress { consumed: at, stop: Stop::QuantumUsed };
             }
             if self.has_adjustments {
                 match self.admission.is_paused_write(session, &input[at..]) {
@@ -158,41 +164,43 @@ impl Engine {
                         outbox,
                     );
                 }
-                Some(ref step @ Step::Transaction { consumed, command, reply_context }) => {
-                    if self.awaits_cores(session, step, context, outbox) {
-                        return session.stop_before(at, Stop::QuantumUsed);
-                    }
-                    if let TransactionCommand::MultiKey(command, arguments, count) = command
-                        && self.splits(
-                            session,
-                            MultiKey { command, arguments, count },
-                            context,
-                            outbox,
-                        )
-                    {
-                        continue;
+                Some(Step::Transaction { consumed, command, reply_context }) => {
+                    if let TransactionCommand::MultiKey(command, arguments, count) = command {
+                        let asked = MultiKey { command, arguments, count };
+                        if (outbox.has_other_threads() || self.has_locks() || session.waits > 0)
+                            && self
+                                .caller(session, context, out, outbox)
+                                .may_wait()
+                                .awaits_cores_of(asked)
+                        {
+                            return session.stop_before(at, Stop::QuantumUsed);
+                        } else if self.splits(session, asked, context, outbox) {
+                            continue;
+                        }
                     }
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
                     }
-                    self.storage.hooks.monitor_step(
-                        &session.decoder,
-                        &input[at..],
-                        &reply_context.form,
-                        b"",
-                    );
+                    let form = &reply_context.form;
+                    self.storage.hooks.monitor_step(&session.decoder, &input[at..], form, b"");
+                    let ReplyForm::Resp(redis_form) = *form else {
+                        unreachable!("only Redis has transactions")
+                    };
+                    if !self
+                        .caller(session, context, out, outbox)
+                        .may_wait()
+                        .begin(command, redis_form)
+                    {
+                        return session.stop_before(at, Stop::QuantumUsed);
+                    }
                     at += consumed;
                     session.spend(quantum::of_input(consumed));
-                    self.commands.call(&reply_context.form);
-                    timing::report_single_call(None, &reply_context, &session.pipeline, outbox);
-                    self.begin_transaction(session, command, &reply_context, context, out, outbox);
+                    self.commands.call(form);
+                    timing::report_single_call(None, form, &session.pipeline, outbox);
                 }
                 Some(ref step @ Step::Admin { consumed, command, reply_context }) => {
                     if !session.pipeline.is_empty() {
                         return session.stop_before(at, Stop::HeldBack);
-                    }
-                    if self.awaits_cores(session, step, context, outbox) {
-                        return session.stop_before(at, Stop::QuantumUsed);
                     }
                     if matches!(command, AdminCommand::BeginTracking) {
                         // The client has sent no such command, so it is not counted.
@@ -201,24 +209,25 @@ impl Engine {
                             stop: Stop::Admin { command, reply_context },
                         };
                     }
+                    let form = &reply_context.form;
                     self.storage.hooks.monitor_admin(
                         &session.decoder,
                         &input[at..],
-                        &reply_context.form,
+                        form,
                         &command,
                     );
+                    let inline =
+                        self.caller(session, context, out, outbox).may_wait().run_query(step);
+                    if inline == Err(Obstacle::Waits) {
+                        return session.stop_before(at, Stop::QuantumUsed);
+                    }
                     at += consumed;
-                    timing::report_single_call(
-                        Some(&command),
-                        &reply_context,
-                        &session.pipeline,
-                        outbox,
-                    );
-                    if self.begins_tour(session, (&command, &reply_context), context, out, outbox) {
+                    timing::report_single_call(Some(&command), form, &session.pipeline, outbox);
+                    if self.caller(session, context, out, outbox).begins_tour(&command, *form) {
                         continue;
                     }
-                    self.commands.call(&reply_context.form);
-                    if self.begins_query_inline(session, step, context, out, outbox) {
+                    self.commands.call(form);
+                    if inline.is_ok() {
                         continue;
                     }
                     if let AdminCommand::SetConsistency(consistency) = command {

@@ -92,7 +92,7 @@ pub use serve::{CoreRequest, Served};
 pub use storage::Outcome;
 use storage::Storage;
 use streaming::StreamingBody;
-use transaction::execution::{Execution, Patience, QueueBuffers, Wait};
+use transaction::execution::{Execution, Patience, QueueBuffers};
 pub use transaction::execution::{Loan, NodeFacts, ScriptHost};
 pub use transaction::{
     EventLists, PartialReply, SaveStart, Subscriptions, Transaction, WaitAttempt,
@@ -242,8 +242,8 @@ pub struct Session {
     /// The oldest request is in flight as a transaction. The caller clears this on its return.
     pub is_continuation_away: bool,
     tunnel: TunnelUse,
-    /// What the next command has waited for, in order to run inline.
-    wait: Wait,
+    /// How many turns the next command has waited for its cores, in order to run inline.
+    waits: u8,
     /// Requests that the connection may still issue before others get their turn. The caller resets
     /// it for each turn.
     pub quantum: Budget,
@@ -322,7 +322,7 @@ impl Default for Session {
             is_per_node: false,
             is_continuation_away: false,
             tunnel: TunnelUse::None,
-            wait: Wait::NONE,
+            waits: 0,
             quantum: Budget::UNLIMITED,
         }
     }

@@ -1,7 +1,7 @@
 //! Makes MGET, MSET, DEL, EXISTS and similar commands atomic on a standalone node, without locks.
 //!
 //! A short command is *split* into one request for each key, and takes the usual request path. If
-//! this thread runs all cores and nothing is in flight, those execute at once. Otherwise they leave
+//! this thread has their cores at hand and nothing is in flight, those execute at once. Otherwise they leave
 //! as a *group* in one turn, and so have one place in the node's [order](crate::sequencer).
 //!
 //! A command that is long, or that one shard could refuse after another has executed it, is a
@@ -29,6 +29,9 @@ use ringlane_types::time::Instant;
 /// Maximum arguments and bytes of a command that is split.
 const SPLIT_ARGUMENTS: u32 = 512;
 const SPLIT_BYTES: usize = 256 << 10;
+/// On a node with at most this many cores, a command borrows them all. A group costs about three times as much, so
+/// it is faster only where more threads than that share its work.
+pub(crate) const FEW_CORES: u32 = 3;
 
 /// A command on several keys, with its number of arguments.
 #[derive(Clone, Copy)]
@@ -39,7 +42,7 @@ pub(crate) struct MultiKey<'b> {
 }
 
 impl<'b> MultiKey<'b> {
-    fn writes(self) -> bool {
+    pub(crate) fn writes(self) -> bool {
         self.command.spec().command.access > Access::Read
     }
 
@@ -117,6 +120,18 @@ impl Engine {
             && asked.keys(database).any(|key| !shard.can_store_key(key.bytes.len()))
     }
 
+    /// The cores of a command's keys, with repetitions. On a small node, listing all cores is cheaper.
+    pub(crate) fn cores_of(
+        &self,
+        asked: MultiKey<'_>,
+        database: Database,
+    ) -> impl Iterator<Item = u32> {
+        let count = self.router.config().core_count;
+        let lists_all = count <= asked.count.max(FEW_CORES);
+        let keys = asked.keys(database).take(if lists_all { 0 } else { usize::MAX });
+        (0..if lists_all { count } else { 0 }).chain(keys.map(|key| self.router.core_of(key)))
+    }
+
     /// Whether all requests of a command would execute directly on their shards, and succeed.
     fn executes_at_once(
         &self,
@@ -138,7 +153,7 @@ impl Engine {
             return false;
         }
         let mut has_long_values = false;
-        for core in (0..cores).filter(|core| *core != here) {
+        for core in self.cores_of(asked, database).filter(|core| *core != here) {
             let Some(neighbour) = outbox.neighbour(core, is_logged).filter(|it| is_free(it)) else {
                 return false;
             };

@@ -10,8 +10,12 @@ use arrayvec::ArrayVec;
 use crate::defer::COPIED_BYTES_MAX;
 use crate::output::write_reply;
 use crate::storage::STANDALONE;
-use crate::{BATCH, Batch, BoundedOutput, Engine, LoadingState, Loan, Outbox, ParsedRequest};
+use crate::{
+    BATCH, Batch, BoundedOutput, Engine, LoadingState, Loan, Outbox, ParsedRequest, Session,
+};
 use ringlane_protocol::pipeline::Pipeline;
+use ringlane_protocol::probable_key;
+use ringlane_types::key::Key;
 use ringlane_types::request::{Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
@@ -55,6 +59,30 @@ impl Engine {
             let is_urgent = pipeline.usual_reply_limit(usize::MAX) > LONG_REPLY_BYTES;
             self.borrow_cores(batch.iter().map(|asked| asked.owner), is_urgent, outbox);
         }
+    }
+
+    /// If a connection expects long replies, borrows the core that its next request probably needs. Returns
+    /// whether that has to wait for a later turn.
+    #[inline]
+    pub(crate) fn awaits_long_value(
+        &self,
+        session: &Session,
+        input: &[u8],
+        outbox: &mut impl Outbox,
+    ) -> bool {
+        session.pipeline.usual_reply_limit(usize::MAX) > LONG_REPLY_BYTES
+            && session.pipeline.is_empty()
+            && !session.is_amid_split()
+            && probable_key(input).is_some_and(|bytes| {
+                let key = Key { database: session.decoder.database(), bytes };
+                self.awaits_core(self.router.core_of(key), outbox)
+            })
+    }
+
+    /// Borrows `core`, even from a busy thread. Returns whether that has to wait for a later turn.
+    pub(crate) fn awaits_core(&self, core: u32, outbox: &mut impl Outbox) -> bool {
+        self.borrow_cores([core].into_iter(), true, outbox) == Loan::Later
+            && outbox.await_core(core)
     }
 
     /// Prefetches the buckets, and then the items, of the keys in `batch` that neighbours own.

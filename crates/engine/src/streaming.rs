@@ -17,7 +17,7 @@ use std::ops::{Range, RangeInclusive};
 use arrayvec::ArrayVec;
 
 use crate::transaction::Transactions;
-use crate::{BoundedOutput, Engine, InputState, Loan, Outbox, Session, Stop};
+use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::pipeline::{Allowed, Completion, Order, Pipeline};
 use ringlane_protocol::{Context, ReplyContext, ReplyForm};
@@ -293,7 +293,7 @@ impl Engine {
             if value.owner != self.router.core() && matches!(value.target, Target::Item(_)) {
                 if session.pipeline.replied() != value.sequence {
                     return Some(Stop::HeldBack);
-                } else if self.awaits_owner(value, outbox) {
+                } else if self.awaits_core(value.owner, outbox) {
                     return Some(Stop::QuantumUsed);
                 }
             } else if value.must_wait(&self.transactions, &session.pipeline, outbox) {
@@ -347,12 +347,6 @@ impl Engine {
         value
     }
 
-    /// Borrows the core of `value`. Returns whether that has to wait for a later turn.
-    fn awaits_owner(&self, value: &StreamingBody, outbox: &mut impl Outbox) -> bool {
-        self.borrow_cores([value.owner].into_iter(), true, outbox) == Loan::Later
-            && outbox.await_core(value.owner)
-    }
-
     /// Allocates the item of `value`. Returns why that has to wait. If another core's shard cannot do it
     /// at once, the value gets a buffer.
     fn make_space(
@@ -363,7 +357,7 @@ impl Engine {
     ) -> Result<Option<Stop<'static>>, StageRefusal> {
         if self.eviction_budget.is_spent() {
             return Ok(Some(Stop::MakingSpace));
-        } else if self.awaits_owner(value, outbox) {
+        } else if self.awaits_core(value.owner, outbox) {
             return Ok(Some(Stop::QuantumUsed));
         }
         let Target::Awaited(staging) = &mut value.target else { unreachable!("it has no item") };

@@ -335,6 +335,11 @@ impl Transactions {
             && !self.tickets.are_pending()
     }
 
+    /// A number that falls as the transactions end that use this core.
+    fn load(&self) -> usize {
+        self.locks.key_count() + self.claimants.count()
+    }
+
     /// The transactions that are here, apart from those of a cluster.
     fn iter(&self) -> impl Iterator<Item = &Transaction> {
         self.ready

@@ -13,7 +13,7 @@ use ringlane_protocol::command_stats::{CommandId, CommandStats, is_call};
 use ringlane_protocol::pipeline::Pipeline;
 use ringlane_protocol::resp::RespQuery;
 use ringlane_protocol::timed_calls::TimedCalls;
-use ringlane_protocol::{AdminCommand, ReplyContext};
+use ringlane_protocol::{AdminCommand, ReplyForm};
 
 /// Reports one call that is complete once every request in `pipeline` has its reply.
 #[inline]
@@ -26,12 +26,12 @@ pub(crate) fn report_call(
     outbox.time(&TimedCalls::new(command, 1, key, pipeline));
 }
 
-/// Reports a transaction, or a `command` for the node, that is about to start. A blocking command
+/// Reports a transaction, or a `command` for the node, that has started. A blocking command
 /// is not timed: it is meant to wait, so its latency says nothing about the node.
 #[inline]
 pub(crate) fn report_single_call(
     command: Option<&AdminCommand<'_>>,
-    reply_context: &ReplyContext<'_>,
+    form: &ReplyForm,
     pipeline: &Pipeline,
     outbox: &mut impl Outbox,
 ) {
@@ -39,7 +39,7 @@ pub(crate) fn report_single_call(
         command,
         Some(AdminCommand::Resp(RespQuery::Pop(_) | RespQuery::Await(_)))
     ));
-    let calls = TimedCalls::new(CommandId::of(&reply_context.form), count, b"", pipeline);
+    let calls = TimedCalls::new(CommandId::of(form), count, b"", pipeline);
     outbox.time(&TimedCalls { are_pending: true, runs_alone: true, ..calls });
 }
 

@@ -59,6 +59,10 @@ impl Claimants {
         self.unsent.is_empty() && self.arrived.is_empty() && self.claimed.is_empty()
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.unsent.len() + self.arrived.len() + self.claimed.len()
+    }
+
     /// The transactions, in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Transaction> {
         let arrived = self.arrived.iter().map(|(_, transaction)| transaction);

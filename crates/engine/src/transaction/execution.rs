@@ -20,8 +20,9 @@ mod scripts;
 mod split_read;
 mod tour;
 
+use gathering::InlineCores;
 pub use gathering::Loan;
-pub(crate) use gathering::{Patience, Wait};
+pub(crate) use gathering::{Obstacle, Patience};
 pub(crate) use inline_queue::QueueBuffers;
 use scripting::ScriptCall;
 pub use scripting::{NodeFacts, ScriptHost};
@@ -29,14 +30,14 @@ pub use scripting::{NodeFacts, ScriptHost};
 use super::{Phase, Transaction, Verdict};
 use crate::{BoundedOutput, Engine, InputState, Outbox, Session, Stop};
 use ringlane_protocol::pipeline::Claim;
-use ringlane_protocol::resp::{RespDecoder, RespForm, TransactionCommand, Watched};
-use ringlane_protocol::{Context, Decoder, Output, ReplyContext, ReplyForm};
+use ringlane_protocol::resp::{Collected, RespDecoder, RespForm, TransactionCommand, Watched};
+use ringlane_protocol::{Context, Decoder, Output, ReplyForm};
 use ringlane_types::call::Arguments;
 use ringlane_types::command::Access;
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Key};
 use ringlane_types::program::{ProgramCall, ProgramKind, ProgramNeeds};
-use ringlane_types::request::{Get, ItemRef, Operation, Request, Response, Value};
+use ringlane_types::request::{Get, ItemRef, Operation, Request, Value};
 use ringlane_types::time::Instant;
 
 /// Reply capacity, in bytes, that a transaction gets before its actual need is known.
@@ -112,36 +113,6 @@ enum ExecStage {
 }
 
 impl Execution {
-    /// Makes a connection wait for a transaction.
-    fn begin(
-        session: &mut Session,
-        purpose: Purpose,
-        form: RespForm,
-        commands: Vec<u8>,
-        now: Instant,
-        stage: ExecStage,
-    ) -> &mut Self {
-        session.upcoming = InputState::Transaction(Box::new(Self {
-            purpose,
-            form,
-            commands,
-            count: 0,
-            watched: Vec::new(),
-            database: session.decoder.database(),
-            now,
-            micros: None,
-            has_conditions: false,
-            has_looked: false,
-            has_subscribed: false,
-            is_begun: false,
-            position: 0,
-            stage,
-            reserved: 0,
-        }));
-        let InputState::Transaction(execution) = &mut session.upcoming else { unreachable!() };
-        execution
-    }
-
     /// Returns the memory use in bytes.
     fn bytes(&self) -> usize {
         let travels = match &self.stage {
@@ -265,64 +236,101 @@ pub(crate) fn resp(decoder: &mut Decoder) -> &mut RespDecoder {
     }
 }
 
-impl Engine {
-    /// Starts a connection's atomic command. All earlier requests of the connection must have their
-    /// replies.
-    #[cold]
-    pub(crate) fn begin_transaction<'b>(
+/// A connection that calls a transaction, a script or a command on several keys, with the engine that serves it.
+pub(crate) struct Caller<'c, W, O> {
+    engine: &'c mut Engine,
+    session: &'c mut Session,
+    context: &'c Context<'c>,
+    out: &'c mut W,
+    outbox: &'c mut O,
+    /// The cores of the command, if it runs [`inline`].
+    cores: InlineCores,
+    /// How many turns the command has waited for its cores. `None` unless it may wait.
+    waits: Option<u8>,
+}
+
+impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
+    /// Lets the command wait for its cores, since its input has not been consumed.
+    #[inline]
+    pub(crate) fn may_wait(&mut self) -> &mut Self {
+        let waits = mem::take(&mut self.session.waits);
+        // Watchers would see it twice.
+        self.waits = self.engine.storage.hooks.monitor.is_none().then_some(waits);
+        self
+    }
+
+    /// Makes the connection wait for a transaction.
+    fn execute(
         &mut self,
-        session: &mut Session,
-        command: TransactionCommand<'b>,
-        reply_context: &ReplyContext<'b>,
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) {
-        let ReplyForm::Resp(form) = reply_context.form else {
-            unreachable!("only Redis has transactions")
-        };
-        match command {
+        purpose: Purpose,
+        form: RespForm,
+        commands: Vec<u8>,
+        stage: ExecStage,
+    ) -> &mut Execution {
+        self.session.upcoming = InputState::Transaction(Box::new(Execution {
+            purpose,
+            form,
+            commands,
+            count: 0,
+            watched: Vec::new(),
+            database: self.session.decoder.database(),
+            now: self.context.now,
+            micros: None,
+            has_conditions: false,
+            has_looked: false,
+            has_subscribed: false,
+            is_begun: false,
+            position: 0,
+            stage,
+            reserved: 0,
+        }));
+        let InputState::Transaction(execution) = &mut self.session.upcoming else { unreachable!() };
+        execution
+    }
+
+    /// Starts an atomic command. All earlier requests of the connection must have their replies. Returns false
+    /// if it waits for its cores.
+    #[cold]
+    pub(crate) fn begin(&mut self, command: TransactionCommand<'_>, form: RespForm) -> bool {
+        let mut collected = None;
+        let outcome = match command {
             TransactionCommand::Script(command, arguments) => {
-                self.begin_script(session, (form, command, arguments), context, out, outbox);
+                return self.begin_script(form, command, arguments);
             }
-            _ => self.begin_planning(session, command, form, context, out, outbox),
+            TransactionCommand::Program(call) => {
+                self.engine.planner().record_keys_of(self.session, call, form);
+                self.run_command(call, form, false)
+            }
+            TransactionCommand::StoreIfNone(arguments) if self.engine.backing.is_none() => {
+                self.run_command(ProgramCall { kind: ProgramKind::MSetNx, arguments }, form, false)
+            }
+            TransactionCommand::Watch(keys) => self.run_watch(keys, form),
+            TransactionCommand::Execute => {
+                let taken = resp(&mut self.session.decoder).take_collected();
+                self.run_queue(collected.insert(taken), form)
+            }
+            _ => Err(Obstacle::NotInline),
+        };
+        let decoder = resp(&mut self.session.decoder);
+        match outcome {
+            Ok(()) => {
+                collected.into_iter().for_each(|collected| decoder.reuse_collected(collected));
+                decoder.record_replied(form.command);
+            }
+            Err(Obstacle::Waits) => collected.into_iter().for_each(|it| decoder.put_back(it)),
+            Err(Obstacle::NotInline) => self.begin_planning(command, collected, form),
         }
+        outcome != Err(Obstacle::Waits)
     }
 
     fn begin_planning(
         &mut self,
-        session: &mut Session,
         command: TransactionCommand<'_>,
+        collected: Option<Box<Collected>>,
         form: RespForm,
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
     ) {
+        let Self { engine, session, context, out, outbox, .. } = self;
         let database = session.decoder.database();
-        let mut collected = None;
-        let has_begun = match command {
-            TransactionCommand::Program(call) => {
-                self.planner().record_keys_of(session, call, form);
-                self.begins_command_inline(session, (call, form, database), context, out, outbox)
-            }
-            TransactionCommand::StoreIfNone(arguments) if self.backing.is_none() => {
-                let call = ProgramCall { kind: ProgramKind::MSetNx, arguments };
-                self.begins_command_inline(session, (call, form, database), context, out, outbox)
-            }
-            TransactionCommand::Watch(keys) => {
-                self.watches_inline(session, keys, form, context, out, outbox)
-            }
-            TransactionCommand::Execute => {
-                let collected = collected.insert(resp(&mut session.decoder).take_collected());
-                self.executes_inline(session, collected, form, context, out, outbox)
-            }
-            _ => false,
-        };
-        if has_begun {
-            let decoder = resp(&mut session.decoder);
-            collected.into_iter().for_each(|collected| decoder.reuse_collected(collected));
-            return decoder.record_replied(form.command);
-        }
         let decoder = resp(&mut session.decoder);
         let mut transaction = Transaction::new(outbox.requester(0));
         let mut count = 0;
@@ -342,22 +350,26 @@ impl Engine {
             TransactionCommand::StoreAll(pairs) => (Purpose::StoreAll, pairs.0.to_vec()),
             TransactionCommand::DeleteAll(keys) => (Purpose::DeleteAll, keys.0.to_vec()),
             TransactionCommand::Program(call) => {
-                self.plan_program(&mut transaction, call, form, database, context.now);
+                engine.planner().plan_call(&mut transaction, call, (database, context.now));
+                transaction.leave_program_alone();
+                if let Err(error) = engine.planner().check_link_version(call) {
+                    transaction.fail(format!("-{error}\r\n").as_bytes());
+                }
+                transaction.consistency =
+                    ReplyForm::Resp(form).consistency(transaction.consistency);
                 (Purpose::Program, call.arguments.0.to_vec())
             }
             TransactionCommand::Script(..) => unreachable!("it may begin at once"),
         };
-        let mut refuse = |text: &[u8]| {
+        let planned_bytes = PLANNED_TIMES * commands.len();
+        if planned_bytes > CAPACITY_BYTES && !outbox.admits(planned_bytes) {
             if purpose == Purpose::Watch {
                 decoder.record_unwatched();
             }
             if form.has_reply() {
-                out.bytes(text);
+                out.bytes(NO_CONNECTION_MEMORY);
             }
-        };
-        let planned_bytes = PLANNED_TIMES * commands.len();
-        if planned_bytes > CAPACITY_BYTES && !outbox.admits(planned_bytes) {
-            return refuse(NO_CONNECTION_MEMORY);
+            return;
         }
         transaction.is_watch = purpose == Purpose::Watch;
         transaction.may_split_by_key =
@@ -365,26 +377,24 @@ impl Engine {
         transaction.capacity_max = reply_bytes_max(context);
         transaction.times.planned = context.now;
         let stage = ExecStage::Planning(Box::new(transaction));
-        let execution = Execution::begin(session, purpose, form, commands, context.now, stage);
+        let execution = self.execute(purpose, form, commands, stage);
         execution.count = count;
         execution.watched = watched;
     }
+}
 
-    /// Plans the `transaction` of a single multi-key command.
-    fn plan_program(
-        &mut self,
-        transaction: &mut Transaction,
-        call: ProgramCall<'_>,
-        form: RespForm,
-        database: Database,
-        now: Instant,
-    ) {
-        self.planner().plan_call(transaction, call, (database, now));
-        transaction.leave_program_alone();
-        if let Err(error) = self.planner().check_link_version(call) {
-            transaction.fail(format!("-{error}\r\n").as_bytes());
-        }
-        transaction.consistency = ReplyForm::Resp(form).consistency(transaction.consistency);
+impl Engine {
+    /// Pairs this engine with a connection, for the command that the connection calls.
+    #[inline]
+    pub(crate) fn caller<'c, W, O>(
+        &'c mut self,
+        session: &'c mut Session,
+        context: &'c Context<'c>,
+        out: &'c mut W,
+        outbox: &'c mut O,
+    ) -> Caller<'c, W, O> {
+        let cores = InlineCores::new();
+        Caller { engine: self, session, context, out, outbox, cores, waits: None }
     }
 
     /// Advances a connection's transaction. Returns the reason if it stopped before the end.
@@ -412,8 +422,12 @@ impl Engine {
         {
             session.upcoming = InputState::Request;
             session.update_decoder_user();
-            let asked = (execution.form, execution.form.command, Arguments(&execution.commands));
-            self.restart_script(session, asked, need, context, out, outbox);
+            let arguments = Arguments(&execution.commands);
+            self.caller(session, context, out, outbox).restart_script(
+                execution.form,
+                arguments,
+                need,
+            );
             session.execution()?;
             return self.go_on_with_transaction(session, context, out, outbox);
         }
@@ -533,29 +547,6 @@ impl Engine {
     }
 }
 
-/// The result of a script, for its client.
-struct ScriptReply<'b> {
-    form: RespForm,
-    response: Response<'b>,
-    /// Whether the leader of its keys has published its messages.
-    is_published: bool,
-}
-
-impl<'b> ScriptReply<'b> {
-    fn next_of(form: RespForm, transaction: &'b mut Transaction) -> Self {
-        Self {
-            form,
-            is_published: transaction.is_published(),
-            response: transaction.next_program_reply(),
-        }
-    }
-
-    /// That of a script which has not left this core.
-    fn local(form: RespForm, response: Response<'b>) -> Self {
-        Self { form, response, is_published: false }
-    }
-}
-
 /// An output that discards everything, for a client that has turned replies off.
 struct NoReply;
 
@@ -598,15 +589,4 @@ fn needs_of(call: &ScriptCall<Arguments<'_>>) -> ProgramNeeds {
         own_bytes: call.arguments.0.len(),
         ..ProgramNeeds::default()
     }
-}
-
-/// Makes a connection wait for its script's transaction.
-fn await_script(
-    session: &mut Session,
-    form: RespForm,
-    arguments: Arguments<'_>,
-    now: Instant,
-    stage: ExecStage,
-) {
-    Execution::begin(session, Purpose::Script, form, arguments.0.to_vec(), now, stage);
 }

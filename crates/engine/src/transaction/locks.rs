@@ -81,6 +81,11 @@ impl Locks {
         self.owners.is_empty() & self.queues.is_empty() & matches!(self.all_keys, AllKeys::Free)
     }
 
+    /// The number of locked keys.
+    pub(super) fn key_count(&self) -> usize {
+        self.owners.len()
+    }
+
     /// Whether some transaction has a lock.
     pub(super) fn have_owners(&self) -> bool {
         !self.owners.is_empty() || self.are_all_taken()

@@ -6,21 +6,28 @@
 //! clients such a convoy never ends. All cores are borrowed before the first is examined, because a ticket
 //! that one of them has served must be pending on the others.
 
-use super::inline::{
-    COMMAND_BYTES_MAX, CORES_MAX, InlineCores, Obstacle, SCAN_COUNT_MAX, add_core,
-};
-use crate::{Engine, Outbox, Session};
-use ringlane_protocol::resp::{RespQuery, TransactionCommand};
-use ringlane_protocol::{AdminCommand, Context, ReplyForm, Step};
-use ringlane_types::key::Key;
-use ringlane_types::program::{LockScope, ProgramKind};
+use std::time::Duration;
+
+use arrayvec::ArrayVec;
+
+use super::Caller;
+use crate::Outbox;
+use crate::multi_key::{FEW_CORES, MultiKey};
+use ringlane_shard::UndoLog;
 use ringlane_types::time::Instant;
 
-/// How many milliseconds a command waits for transactions.
-const PATIENCE_MILLIS: u8 = 3;
-/// After a wait in vain, a core's commands do not wait for the rest of such a period. All cores have the same
-/// periods, so they try together to end a convoy.
-const PERIOD_MILLIS: u64 = 128;
+/// Maximum cores of a program that starts inline.
+pub(super) const CORES_MAX: usize = 16;
+/// How long commands wait for a core whose transactions do not become fewer.
+const PATIENCE: Duration = Duration::from_millis(3);
+/// How many turns a command waits at most. It could otherwise find one or another of its cores busy for ever.
+const WAITS_MAX: u8 = u8::MAX;
+/// After a wait in vain, no command waits for that core until the end of such a period: a short one after the first
+/// failure, and then long ones. All cores have the same periods, so they try together to end a convoy.
+const PERIOD_MILLIS: [u64; 2] = [16, 128];
+
+/// The cores that an inline program may use, in ascending order, each with what it has changed.
+pub(super) type InlineCores = ArrayVec<(u32, UndoLog), CORES_MAX>;
 
 /// The outcome of [`Outbox::borrow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,148 +40,128 @@ pub enum Loan {
     Refused,
 }
 
-/// What a core knows about convoys.
-#[derive(Debug, Default)]
-pub(crate) struct Patience {
-    pub(super) has_met_transaction: bool,
-    /// The latest period with a wait in vain.
-    failed_in: Option<u64>,
+/// Why a command has not begun inline. It has had no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// It has to be decoded again in a later turn.
+    Waits,
+    /// It has to be planned as a transaction, or executed by the node.
+    NotInline,
 }
 
-/// What a connection's next command has waited for: nothing, a loan, or since this millisecond of a period
-/// for transactions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wait(u8);
+/// Lets a command go on inline if `condition` holds.
+pub(super) fn require(condition: bool) -> Result<(), Obstacle> {
+    if condition { Ok(()) } else { Err(Obstacle::NotInline) }
+}
 
-impl Wait {
-    pub(crate) const NONE: Self = Self(u8::MAX);
-    const FOR_LOAN: Self = Self(u8::MAX - 1);
+/// Decides whether commands wait for a core's transactions to end.
+#[derive(Debug, Default)]
+pub(crate) struct Patience {
+    /// The lowest load since commands have begun to wait, and when the core has reached it.
+    lowest: Option<(usize, Instant)>,
+    /// When commands may wait again, if the core has not been free since they gave up.
+    retry_at: Option<Instant>,
 }
 
 impl Patience {
-    /// Returns the further `wait` of a command that has found a transaction.
-    fn extend(&mut self, wait: Wait, now: Instant) -> Wait {
-        let period = Some(now.as_millis() / PERIOD_MILLIS);
-        let millis = (now.as_millis() % PERIOD_MILLIS) as u8;
-        let since = if u64::from(wait.0) < PERIOD_MILLIS { wait.0 } else { millis };
-        if millis.wrapping_sub(since) % PERIOD_MILLIS as u8 > PATIENCE_MILLIS {
-            self.failed_in = period;
+    /// Whether waiting for the core is worthwhile, now that its transactions make up this `load`.
+    fn lasts(&mut self, load: usize, now: Instant) -> bool {
+        let longest = Duration::from_millis(PERIOD_MILLIS[1]);
+        if self.retry_at.is_some_and(|at| now < at && at.since(now) <= longest) {
+            return false;
         }
-        if self.failed_in == period { Wait::NONE } else { Wait(since) }
+        self.lowest.take_if(|(lowest, _)| load < *lowest);
+        let (_, since) = *self.lowest.get_or_insert((load, now));
+        if now.distance(since) > PATIENCE {
+            self.give_up(now);
+        }
+        self.lowest.is_some()
+    }
+
+    fn give_up(&mut self, now: Instant) {
+        let period = PERIOD_MILLIS[usize::from(self.retry_at.is_some())];
+        self.retry_at = Some(Instant::from_millis((now.as_millis() + 1).next_multiple_of(period)));
+        self.lowest = None;
     }
 }
 
-impl Session {
-    /// Whether its next command has been seen before, and has waited for its cores.
-    pub(crate) fn has_waited(&self) -> bool {
-        self.wait != Wait::NONE
-    }
-}
-
-impl Engine {
-    /// Borrows the cores of the command `step`. Returns whether the command has to wait for a later turn.
+impl<W, O: Outbox> Caller<'_, W, O> {
+    /// Adds a core to those of the command, unless it is there.
     #[inline]
-    pub(crate) fn awaits_cores(
-        &mut self,
-        session: &mut Session,
-        step: &Step<'_>,
-        context: &Context<'_>,
-        outbox: &mut impl Outbox,
-    ) -> bool {
-        if self.patience.has_met_transaction
-            || outbox.has_other_threads()
-            || session.wait != Wait::NONE
+    pub(super) fn add_core(&mut self, core: u32) -> Result<(), Obstacle> {
+        match self.cores.binary_search_by_key(&core, |(core, _)| *core) {
+            Ok(_) => Ok(()),
+            Err(place) => require(self.cores.try_insert(place, (core, UndoLog::default())).is_ok()),
+        }
+    }
+
+    /// Checks that the command can begin on its cores now, after borrowing those and the `further` ones.
+    #[inline]
+    pub(super) fn gather(&mut self, further: &[u32], writes: bool) -> Result<(), Obstacle> {
+        let Self { engine, outbox, cores, .. } = self;
+        let mut needed = cores.iter().map(|(core, _)| *core).chain(further.iter().copied());
+        let now = self.context.now;
+        if !outbox.has_other_threads()
+            || engine.borrow_cores(needed.clone(), true, *outbox) != Loan::Later
         {
-            session.wait = self.gather(session, step, context, outbox).unwrap_or(Wait::NONE);
-        }
-        session.wait != Wait::NONE
-    }
-
-    /// Returns what a command waits for, if anything.
-    #[inline(never)]
-    fn gather(
-        &mut self,
-        session: &Session,
-        step: &Step<'_>,
-        context: &Context<'_>,
-        outbox: &mut impl Outbox,
-    ) -> Option<Wait> {
-        let count = self.router.config().core_count;
-        if self.storage.cluster.is_some() || !session.pipeline.is_empty() {
-            return None;
-        }
-        if count as usize <= CORES_MAX && (0..count).all(|it| self.at_hand(it, outbox).is_some()) {
-            self.patience.has_met_transaction = false;
-            return None;
-        }
-        let cores = self.cores_of(session, step, context, outbox)?;
-        let numbers = || cores.iter().map(|(core, _)| *core);
-        let wait = match self.borrow_cores(numbers(), true, outbox) {
-            Loan::Later if session.wait == Wait::NONE => Wait::FOR_LOAN,
-            Loan::Later => session.wait,
-            Loan::AtHand if self.admit_inline(&cores, outbox) == Err(Obstacle::Busy) => {
-                self.patience.extend(session.wait, context.now)
-            }
-            _ => return None,
-        };
-        (wait != Wait::NONE && numbers().all(|core| outbox.await_core(core))).then_some(wait)
-    }
-
-    /// Lists the cores that a command needs in order to run inline. `None` if waiting for them is of no use.
-    fn cores_of(
-        &mut self,
-        session: &Session,
-        step: &Step<'_>,
-        context: &Context<'_>,
-        outbox: &mut impl Outbox,
-    ) -> Option<InlineCores> {
-        let decoder = session.redis_decoder()?;
-        let database = decoder.database();
-        let all = 0..self.router.config().core_count;
-        if let Some(call) = step.nested_program() {
-            // A blocking command does not pass the clients that wait already, and a stream has no quick test.
-            let is_awaited =
-                |key| self.awaited_keys().is_some_and(|it| it.may_contain(self.router.hash(key)));
-            let blocks = matches!(step, Step::Admin { .. })
-                && (matches!(call.kind, ProgramKind::XRead | ProgramKind::XReadGroup)
-                    || call.keys_in(database).any(is_awaited));
-            let is_short =
-                call.arguments.0.len() <= COMMAND_BYTES_MAX && call.reach() == LockScope::Keys;
-            (is_short && !blocks).then_some(())?;
-            return listed(call.keys_in(database).map(|key| self.router.core_of(key)));
-        }
-        let (command, form) = match *step {
-            Step::Admin { command: AdminCommand::Resp(RespQuery::Scan(_, scan)), .. } => {
-                return listed(all).filter(|_| scan.count <= SCAN_COUNT_MAX);
-            }
-            Step::Transaction { command, reply_context, .. } => (command, reply_context.form),
-            _ => return None,
-        };
-        match (command, form) {
-            (TransactionCommand::Script(command, arguments), _) => {
-                self.cores_of_script(command, arguments, database)
-            }
-            (TransactionCommand::MultiKey(command, ..), _) => {
-                let cores = listed(all.clone())?;
-                // A group takes no lock, and leaves busy threads to work in parallel.
-                if self.may_send_group(command, &session.pipeline, outbox) {
-                    self.borrow_cores(all, false, outbox);
-                    return None;
+            let mut is_free = true;
+            for (core, _) in cores.iter() {
+                let owner = engine.at_hand(*core, writes, *outbox).ok_or(Obstacle::NotInline)?;
+                if owner.is_free_for_transaction()
+                    && (!writes || owner.transactions.journal_admits())
+                {
+                    owner.patience = Patience::default();
+                } else {
+                    require(
+                        self.waits.is_some()
+                            && owner.patience.lasts(owner.transactions.load(), now),
+                    )?;
+                    is_free = false;
                 }
-                Some(cores)
             }
-            (_, ReplyForm::Resp(form)) if !self.may_run_inline(form, outbox) => None,
-            (TransactionCommand::Execute, _) => self.cores_of_queue(decoder, context, outbox),
-            (TransactionCommand::Watch(keys), _) => {
-                listed(keys.map(|bytes| self.router.core_of(Key { database, bytes })))
+            if is_free {
+                return Ok(());
             }
-            _ => None,
         }
+        let waits = self.waits.filter(|waits| *waits < WAITS_MAX).ok_or(Obstacle::NotInline)?;
+        require(needed.all(|core| outbox.await_core(core)))?;
+        self.session.waits = waits + 1;
+        Err(Obstacle::Waits)
+    }
+
+    /// Borrows the cores of a command that may be [split](crate::multi_key). Returns whether it waits for them.
+    #[inline(never)]
+    pub(crate) fn awaits_cores_of(&mut self, asked: MultiKey<'_>) -> bool {
+        let Self { engine, session, outbox, .. } = self;
+        if engine.storage.cluster.is_some() || !session.pipeline.is_empty() {
+            return false;
+        }
+        let cores = engine.cores_of(asked, session.decoder.database());
+        // A group takes no lock, and leaves busy threads to work in parallel.
+        if engine.router.config().core_count > FEW_CORES
+            && engine.may_send_group(asked.command, &session.pipeline, *outbox)
+        {
+            engine.borrow_cores(cores, false, *outbox);
+            return false;
+        }
+        let cores = ArrayVec::<_, CORES_MAX>::from_iter(cores.take(CORES_MAX));
+        let is_logged = asked.writes() && engine.storage.shard.has_journal();
+        cores.into_iter().all(|core| self.add_core(core).is_ok())
+            && self.gather(&[], is_logged) == Err(Obstacle::Waits)
     }
 }
 
-/// `None` if the cores are too many.
-fn listed(mut numbers: impl Iterator<Item = u32>) -> Option<InlineCores> {
-    let mut cores = InlineCores::new();
-    numbers.all(|core| add_core(&mut cores, core).is_some()).then_some(cores)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_wait_while_a_convoy_drains_and_seldom_beside_a_long_script() {
+        let mut patience = Patience::default();
+        let mut lasts =
+            |load: u64, millis| patience.lasts(load as usize, Instant::from_millis(millis));
+        assert!((0..50).all(|millis| lasts(51 - millis, millis)));
+        let waits = Vec::from_iter((50..300).filter(|millis| lasts(1, *millis)));
+        assert_eq!(waits, [50, 64, 128, 256].map(|it| [it, it + 1, it + 2, it + 3]).concat());
+    }
 }

@@ -7,21 +7,22 @@
 
 use arrayvec::ArrayVec;
 
+use super::gathering::{CORES_MAX, InlineCores, Obstacle, require};
 use super::tour::Tour;
 use super::{
-    CAPACITY_BYTES, ExecStage, Execution, Purpose, inspection, program_transaction,
-    reply_bytes_max, resp,
+    CAPACITY_BYTES, Caller, ExecStage, Purpose, inspection, program_transaction, reply_bytes_max,
 };
+use crate::feed::CACHED_BYTES_MAX;
 use crate::transaction::keyspace::{Access, CoreKeys, Halt};
 use crate::transaction::publishing::deliver;
 use crate::transaction::rollback::reason_for_abort;
 use crate::transaction::step::{self, StepContext};
 use crate::transaction::{Phase, Transaction, place_of};
-use crate::{BoundedOutput, Engine, Outbox, Session, quantum};
+use crate::{BoundedOutput, Engine, Outbox, quantum};
 use ringlane_coordinator::ClientRef;
 use ringlane_programs::{Executor, Finish, Keyspace, ProgramRequest, is_move};
 use ringlane_protocol::resp::{RespForm, RespQuery};
-use ringlane_protocol::{AdminCommand, Context, ReplyForm, Step};
+use ringlane_protocol::{AdminCommand, ReplyForm, Step};
 use ringlane_pubsub::slot_of;
 use ringlane_shard::UndoLog;
 use ringlane_types::channel::ChannelKind;
@@ -38,26 +39,21 @@ use ringlane_types::time::Instant;
 use ringlane_types::transaction::WatchedState;
 use ringlane_types::{Budget, DatabaseMap, codec};
 
-/// Maximum cores of a program that starts inline.
-pub(super) const CORES_MAX: usize = 8;
 /// Maximum keys and bytes of a command that starts inline, and its budget in requests.
 pub(super) const COMMAND_KEYS_MAX: usize = 16;
-pub(super) const COMMAND_BYTES_MAX: usize = 4 << 10;
+const COMMAND_BYTES_MAX: usize = 4 << 10;
 const COMMAND_REQUESTS: u32 = 1024;
 /// Holds the elements that a command can gather within that budget.
 const COMMAND_CAPACITY_BYTES: usize = 2 * CAPACITY_BYTES;
 /// The highest COUNT of a SCAN that runs inline.
-pub(super) const SCAN_COUNT_MAX: u32 = 128;
+const SCAN_COUNT_MAX: u32 = 128;
 
-/// The cores that an inline program may use, in ascending order, each with what it has changed.
-pub(super) type InlineCores = ArrayVec<(u32, UndoLog), CORES_MAX>;
-
-/// Adds a core to `cores`, unless it is there. Returns its place, or `None` if there are too many.
-pub(super) fn add_core(cores: &mut InlineCores, core: u32) -> Option<usize> {
-    match cores.binary_search_by_key(&core, |(core, _)| *core) {
-        Ok(place) => Some(place),
-        Err(place) => cores.try_insert(place, (core, UndoLog::default())).ok().map(|()| place),
-    }
+/// A key of a command, with the hash under which its core stores it.
+#[derive(Clone, Copy)]
+pub(super) struct PlacedKey<'k> {
+    pub(super) bytes: &'k [u8],
+    pub(super) hash: KeyHash,
+    pub(super) core: u32,
 }
 
 /// Whether a command waits if it finds no element.
@@ -65,22 +61,13 @@ pub(super) fn is_blocking(form: RespForm) -> bool {
     form.command.spec().command.categories.contain(Categories::BLOCKING)
 }
 
-/// Why a program cannot begin at once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Obstacle {
-    /// One of its cores has a transaction, or waits for the disk or for a blocked client.
-    Busy,
-    /// Waiting would not help.
-    Other,
-}
-
 /// The keys of the cores of an inline program.
 pub(super) struct InlineKeys<'k, O> {
-    pub(super) engine: &'k mut Engine,
-    pub(super) outbox: &'k mut O,
-    pub(super) cores: &'k mut InlineCores,
-    pub(super) client: ClientRef,
-    pub(super) context: ProgramContext,
+    engine: &'k mut Engine,
+    outbox: &'k mut O,
+    cores: &'k mut InlineCores,
+    client: ClientRef,
+    context: ProgramContext,
     pub(super) budget: Budget,
     /// The declared keys of a script, as long as it uses no others and could go on with just their locks.
     pub(super) declared: Option<&'k [KeyHash]>,
@@ -192,64 +179,86 @@ impl Engine {
         Some(quantum::WORK_WEIGHT * work)
     }
 
-    /// Checks that a program could begin on these cores now.
+    /// The engine of `core`, if this thread has it and may execute on it directly.
     #[inline]
-    pub(super) fn admit_inline(
-        &mut self,
-        cores: &InlineCores,
-        outbox: &mut impl Outbox,
-    ) -> Result<(), Obstacle> {
-        let mut is_free = true;
-        for &(core, _) in cores {
-            let engine = match core == self.router.core() {
-                true => &*self,
-                false => outbox
-                    .neighbour(core, true)
-                    .filter(|neighbour| neighbour.allows_shortcut() && self.allows_shortcut())
-                    .ok_or(Obstacle::Other)?,
-            };
-            is_free &= engine.is_free_for_transaction() && engine.transactions.journal_admits();
+    pub(super) fn at_hand<'e>(
+        &'e mut self,
+        core: u32,
+        writes: bool,
+        outbox: &'e mut impl Outbox,
+    ) -> Option<&'e mut Self> {
+        if core == self.router.core() {
+            return Some(self);
         }
-        self.patience.has_met_transaction = !is_free;
-        if is_free { Ok(()) } else { Err(Obstacle::Busy) }
+        outbox.neighbour(core, writes).filter(|it| it.allows_shortcut() && self.allows_shortcut())
+    }
+}
+
+impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
+    /// The engine of one of the program's cores.
+    #[inline]
+    pub(super) fn core(&mut self, core: u32) -> &mut Engine {
+        self.engine.or_neighbour(core, self.outbox)
+    }
+
+    /// Calls `work` with the engine of each of the program's cores, in descending order, and what it has changed there.
+    #[inline]
+    pub(super) fn on_cores(&mut self, mut work: impl FnMut(&mut Engine, &mut UndoLog)) {
+        for (core, undo) in self.cores.iter_mut().rev() {
+            work(self.engine.or_neighbour(*core, self.outbox), undo);
+        }
+    }
+
+    /// The keys of the program's cores, for this many `requests` and with this much memory.
+    pub(super) fn keyspace(&mut self, requests: u32, capacity: usize) -> InlineKeys<'_, O> {
+        let reply_bytes = reply_bytes_max(self.context);
+        InlineKeys {
+            context: self.engine.router.program_context(self.context.now, capacity, reply_bytes),
+            client: self.outbox.requester(0),
+            budget: Budget::new(requests),
+            declared: None,
+            engine: self.engine,
+            outbox: self.outbox,
+            cores: &mut self.cores,
+        }
+    }
+
+    /// Starts loading the items of these keys, each with its core, so that their cache misses overlap.
+    #[inline]
+    pub(super) fn prefetch(&mut self, keys: impl Iterator<Item = (u32, KeyHash)> + Clone) {
+        if self.engine.storage.shard.touched_bytes() > CACHED_BYTES_MAX {
+            keys.clone()
+                .for_each(|(core, hash)| self.core(core).storage.shard.prefetch_bucket(hash));
+            keys.for_each(|(core, hash)| {
+                self.core(core).storage.shard.prefetch_items([hash].into_iter())
+            });
+        }
     }
 
     /// Begins a program on its cores, as one change of each.
-    pub(super) fn begin_inline(&mut self, cores: &InlineCores, outbox: &mut impl Outbox) {
-        for (core, _) in cores {
-            self.or_neighbour(*core, outbox).storage.shard.hold_change(true);
-        }
+    pub(super) fn begin_inline(&mut self) {
+        self.on_cores(|engine, _| engine.storage.shard.hold_change(true));
     }
 
     /// Keeps a key of `core` from being evicted until the program ends, even before it has used the key.
     #[inline]
-    pub(super) fn use_inline(
-        &mut self,
-        cores: &mut InlineCores,
-        core: u32,
-        hash: KeyHash,
-        outbox: &mut impl Outbox,
-    ) {
-        if let Some((_, undo)) = cores.iter_mut().find(|(other, _)| *other == core) {
-            self.or_neighbour(core, outbox).storage.shard.use_key(undo, hash);
+    pub(super) fn use_key(&mut self, core: u32, hash: KeyHash) {
+        if let Some((_, undo)) = self.cores.iter_mut().find(|(other, _)| *other == core) {
+            let shard = &mut self.engine.or_neighbour(core, self.outbox).storage.shard;
+            shard.prefetch_bucket(hash);
+            shard.use_key(undo, hash);
         }
     }
 
     /// Queues a message for its subscribers, all of which are on this thread. Returns their number.
-    pub(super) fn publish_inline(
-        &mut self,
-        session: &mut Session,
-        kind: ChannelKind,
-        channel: &[u8],
-        message: &[u8],
-        outbox: &mut impl Outbox,
-    ) -> u32 {
-        self.pubsub.counters.messages_published += 1;
+    pub(super) fn publish(&mut self, kind: ChannelKind, channel: &[u8], message: &[u8]) -> u32 {
+        let Self { engine, outbox, session, .. } = self;
+        engine.pubsub.counters.messages_published += 1;
         let slot = slot_of(channel);
         let mut all_receivers = 0;
-        for core in 0..self.router.config().core_count {
-            let engine = match core == self.router.core() {
-                true => Some(&mut *self),
+        for core in 0..engine.router.config().core_count {
+            let engine = match core == engine.router.core() {
+                true => Some(&mut **engine),
                 false if outbox.may_subscribe(core, slot) => outbox.neighbour(core, true),
                 false => None,
             };
@@ -262,44 +271,43 @@ impl Engine {
     }
 
     /// A number that grows whenever one of the cores logs a change.
-    pub(super) fn logged_by(&mut self, cores: &InlineCores, outbox: &mut impl Outbox) -> usize {
-        if !self.storage.shard.has_journal() {
-            return 0;
+    pub(super) fn journal_position(&mut self) -> usize {
+        let mut sum = 0;
+        if self.engine.storage.shard.has_journal() {
+            self.on_cores(|engine, _| sum += engine.storage.shard.journal_position());
         }
-        let position = |core| self.or_neighbour(core, outbox).storage.shard.journal_position();
-        cores.iter().map(|(core, _)| *core).map(position).sum()
+        sum
     }
 
     /// A number that grows whenever a key of one of the cores changes.
-    fn changes_of(&mut self, cores: &InlineCores, outbox: &mut impl Outbox) -> u64 {
-        let count = |core| self.or_neighbour(core, outbox).storage.shard.change_count();
-        cores.iter().map(|(core, _)| *core).map(count).sum()
+    fn change_count(&mut self) -> u64 {
+        let mut sum = 0;
+        self.on_cores(|engine, _| sum += engine.storage.shard.change_count());
+        sum
     }
 
     /// Commits or rolls back a program that has ended inline.
-    pub(super) fn end_inline(
-        &mut self,
-        cores: &mut InlineCores,
-        is_aborted: bool,
-        now: Instant,
-        outbox: &mut impl Outbox,
-    ) {
-        for (core, undo) in cores.iter_mut().rev() {
-            let engine = self.or_neighbour(*core, outbox);
+    pub(super) fn end_inline(&mut self, is_aborted: bool) {
+        let now = self.context.now;
+        self.on_cores(|engine, undo| {
             engine.transactions.locks.record_all_whole();
             engine.storage.commit_or_roll_back_now(undo, is_aborted, now);
             engine.storage.shard.hold_change(engine.has_locks());
-        }
+        });
+    }
+
+    /// Writes the reply to a command.
+    pub(super) fn reply(&mut self, form: RespForm, response: &Response<'_>) {
+        self.engine.reply_with(form, response, self.context.now, self.out);
     }
 
     /// Puts the planned transaction of a program that started inline into the state that it would
     /// have reached, and sends it on.
-    pub(super) fn take_over(
-        &mut self,
-        mut transaction: Box<Transaction>,
-        Started { executor, cores, home, capacity, now, has_logged }: Started,
-        outbox: &mut impl Outbox,
-    ) {
+    pub(super) fn take_over(&mut self, mut transaction: Box<Transaction>, started: Started) {
+        let Started { executor, home, capacity, journal_position } = started;
+        let has_logged = self.journal_position() > journal_position;
+        let cores = self.cores.take();
+        let now = self.context.now;
         transaction.leave_program_alone();
         transaction.start(capacity);
         transaction.enter(Phase::Following);
@@ -311,7 +319,7 @@ impl Engine {
             let place = place_of(&transaction.parts, core);
             transaction.due = place;
             transaction.parts[place].undo = undo;
-            self.or_neighbour(core, outbox).participate(|it| {
+            self.core(core).participate(|it| {
                 it.claim_free_part(&mut transaction);
                 if it.storage.shard.has_promises() {
                     transaction.record_fill(core, it.storage.shard.fill_count());
@@ -321,240 +329,172 @@ impl Engine {
         }
         transaction.due = place_of(&transaction.parts, home);
         if has_logged {
-            self.or_neighbour(home, outbox).participate(|it| it.mark_open(&mut transaction));
+            self.core(home).participate(|it| it.mark_open(&mut transaction));
         }
-        outbox.transact(home, transaction);
+        self.outbox.transact(home, transaction);
     }
 
-    /// Lists the cores of a command's keys, if the command can begin at once.
-    fn cores_of_command<'k>(
+    /// Begins a command such as LMOVE, and replies if it ends within its budget. One that `may_block` needs an element.
+    pub(super) fn run_command(
         &mut self,
         call: ProgramCall<'_>,
-        keys: impl Iterator<Item = Key<'k>>,
-        outbox: &mut impl Outbox,
-    ) -> Option<InlineCores> {
+        form: RespForm,
+        may_block: bool,
+    ) -> Result<(), Obstacle> {
         let is_short =
             call.arguments.0.len() <= COMMAND_BYTES_MAX && call.reach() == LockScope::Keys;
-        (is_short && self.storage.cluster.is_none() && outbox.pressure_level() == 0)
-            .then_some(())?;
-        let (mut cores, mut used) = (InlineCores::new(), ArrayVec::<_, COMMAND_KEYS_MAX>::new());
-        for key in keys {
-            let core = self.router.core_of(key);
-            add_core(&mut cores, core)?;
-            used.try_push((core, self.router.stored_hash(key))).ok()?;
-        }
-        (!cores.is_empty() && self.admit_inline(&cores, outbox).is_ok()).then_some(())?;
-        for (core, hash) in used {
-            self.use_inline(&mut cores, core, hash, outbox);
-        }
-        self.begin_inline(&cores, outbox);
-        Some(cores)
-    }
-
-    /// Begins a command such as LMOVE at once, and replies if it ends within its budget. Returns
-    /// false, without any effect, if it has to be planned as a transaction.
-    pub(super) fn begins_command_inline(
-        &mut self,
-        session: &mut Session,
-        (call, form, database): (ProgramCall<'_>, RespForm, Database),
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) -> bool {
-        if is_move(call.kind) && self.moves_inline(session, call, form, context, out, outbox) {
-            return true;
-        }
+        require(is_short && self.engine.storage.cluster.is_none())?;
+        require(self.outbox.pressure_level() == 0)?;
+        let database = self.session.decoder.database();
         let staging = call.staging();
-        let now = context.now;
         let keys =
             || call.keys_in(database).chain(staging.iter().map(|bytes| Key { database, bytes }));
-        let Some(mut cores) = self.cores_of_command(call, keys(), outbox) else { return false };
-        let logged = self.logged_by(&cores, outbox);
-        let changes = is_blocking(form).then(|| self.changes_of(&cores, outbox));
-        let mut program = ringlane_programs::start(call, database);
-        let mut executor = std::mem::take(&mut self.inline_executor);
-        executor.reset(database);
-        // Watchers get the command, and not its requests.
-        let watched = self.storage.hooks.monitor().and_then(|monitor| monitor.current.take());
-        let mut keyspace = InlineKeys {
-            context: self.router.program_context(
-                now,
-                COMMAND_CAPACITY_BYTES,
-                reply_bytes_max(context),
-            ),
-            client: outbox.requester(0),
-            budget: Budget::new(COMMAND_REQUESTS),
-            declared: None,
-            engine: self,
-            outbox,
-            cores: &mut cores,
-        };
-        let outcome = executor.run(&mut *program, &mut keyspace);
-        session.spend(COMMAND_REQUESTS - keyspace.budget.left());
-        // A transaction may start again until its first change, and could then miss the elements and not wait.
-        let gives_up = outcome.is_err() && changes == Some(self.changes_of(&cores, outbox));
-        if outcome.is_ok() || gives_up {
-            self.end_inline(&mut cores, outcome == Ok(Finish::Aborted), now, outbox);
+        let mut placed = ArrayVec::<_, COMMAND_KEYS_MAX>::new();
+        keys().try_for_each(|key| {
+            let core = self.engine.router.core_of(key);
+            let hash = self.engine.router.stored_hash(key);
+            require(placed.try_push(PlacedKey { bytes: key.bytes, hash, core }).is_ok())?;
+            self.add_core(core)
+        })?;
+        require(!placed.is_empty())?;
+        self.gather(&[], true)?;
+        self.prefetch(placed.iter().map(|key| (key.core, key.hash)));
+        require(!may_block || self.finds_elements(call))?;
+        if is_move(call.kind) && self.has_moved(call, form, &placed) {
+            return Ok(());
         }
-        self.attribute_to(watched);
-        match outcome {
-            Ok(Finish::Replied) => self.reply_with(form, &executor.reply(), now, out),
-            Ok(Finish::Aborted) => {
-                self.reply_with(form, &reason_for_abort(&executor.reply()), now, out);
-            }
-            Ok(Finish::NeedsCapacity(_)) => return false,
-            Err(_) if gives_up => return false,
-            Err(_) => {
-                let mut transaction = program_transaction(context, outbox);
-                let planned = (program, ringlane_programs::needs(call));
-                self.planner().plan_program(&mut transaction, planned, keys(), database);
-                let has_logged = self.logged_by(&cores, outbox) > logged;
-                let (home, _) = *cores.last().expect("a program has a core");
-                let started = Started {
-                    executor,
-                    cores,
-                    home,
-                    capacity: COMMAND_CAPACITY_BYTES,
-                    now,
-                    has_logged,
-                };
-                self.take_over(transaction, started, outbox);
-                let commands = call.arguments.0.to_vec();
-                Execution::begin(session, Purpose::Program, form, commands, now, ExecStage::Away);
-                return true;
-            }
-        }
-        executor.reset(database);
-        self.inline_executor = executor;
-        true
+        placed.iter().for_each(|key| self.use_key(key.core, key.hash));
+        self.run_program(call, form, keys())
     }
 
-    /// Begins a command of the node at once, if it is a SCAN or a blocking command that need not wait.
-    /// Returns false, without any effect, if the node has to execute it.
+    /// Runs the program of a command whose `keys` are at hand.
     #[inline(never)]
-    pub(crate) fn begins_query_inline(
+    fn run_program<'k>(
         &mut self,
-        session: &mut Session,
-        step: &Step<'_>,
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) -> bool {
-        let Step::Admin { command, reply_context, .. } = step else { return false };
-        let (ReplyForm::Resp(form), None) = (reply_context.form, &self.storage.cluster) else {
-            return false;
-        };
-        let database = resp(&mut session.decoder).database();
-        match step.nested_program() {
-            Some(call) => {
-                self.finds_elements(call, database, context, outbox)
-                    && self.begins_command_inline(
-                        session,
-                        (call, form, database),
-                        context,
-                        out,
-                        outbox,
-                    )
-            }
-            None => {
-                matches!(command, AdminCommand::Resp(RespQuery::Scan(_, scan)) if scan.count <= SCAN_COUNT_MAX)
-                    && self.scans_inline(session, command, form, context, out, outbox)
+        call: ProgramCall<'_>,
+        form: RespForm,
+        keys: impl Iterator<Item = Key<'k>>,
+    ) -> Result<(), Obstacle> {
+        self.begin_inline();
+        let database = self.session.decoder.database();
+        let journal_position = self.journal_position();
+        let changes = is_blocking(form).then(|| self.change_count());
+        let mut program = ringlane_programs::start(call, database);
+        let mut executor = std::mem::take(&mut self.engine.inline_executor);
+        executor.reset(database);
+        // Watchers get the command, and not its requests.
+        let watched = self.engine.storage.hooks.monitor().and_then(|it| it.current.take());
+        let mut keyspace = self.keyspace(COMMAND_REQUESTS, COMMAND_CAPACITY_BYTES);
+        let outcome = executor.run(&mut *program, &mut keyspace);
+        let spent = COMMAND_REQUESTS - keyspace.budget.left();
+        self.session.spend(spent);
+        // A transaction may start again until its first change, and could then miss the elements and not wait.
+        let gives_up = outcome.is_err() && changes == Some(self.change_count());
+        if outcome.is_ok() || gives_up {
+            self.end_inline(outcome == Ok(Finish::Aborted));
+        }
+        self.engine.attribute_to(watched);
+        match outcome {
+            Ok(Finish::Replied) => self.reply(form, &executor.reply()),
+            Ok(Finish::Aborted) => self.reply(form, &reason_for_abort(&executor.reply())),
+            Ok(Finish::NeedsCapacity(_)) => return Err(Obstacle::NotInline),
+            Err(_) => {
+                require(!gives_up)?;
+                let mut transaction = program_transaction(self.context, self.outbox);
+                let planned = (program, ringlane_programs::needs(call));
+                self.engine.planner().plan_program(&mut transaction, planned, keys, database);
+                let (home, _) = *self.cores.last().expect("a program has a core");
+                let capacity = COMMAND_CAPACITY_BYTES;
+                self.take_over(transaction, Started { executor, home, capacity, journal_position });
+                self.execute(Purpose::Program, form, call.arguments.0.to_vec(), ExecStage::Away);
+                return Ok(());
             }
         }
+        executor.reset(database);
+        self.engine.inline_executor = executor;
+        Ok(())
+    }
+
+    /// Begins a command of the node, if it is a SCAN or a blocking command that need not wait.
+    #[inline(never)]
+    pub(crate) fn run_query(&mut self, step: &Step<'_>) -> Result<(), Obstacle> {
+        let Step::Admin { command, reply_context, .. } = step else {
+            unreachable!("it is a query")
+        };
+        let (ReplyForm::Resp(form), None) = (reply_context.form, &self.engine.storage.cluster)
+        else {
+            return Err(Obstacle::NotInline);
+        };
+        let Some(call) = step.nested_program() else { return self.run_scan(command, form) };
+        // A stream may exist without new entries.
+        require(!matches!(call.kind, ProgramKind::XRead | ProgramKind::XReadGroup))?;
+        require(call.sources().next().is_some_and(|key| !self.is_awaited(key)))?;
+        self.run_command(call, form, true)
+    }
+
+    /// Whether other clients may be blocked on `key`.
+    fn is_awaited(&self, bytes: &[u8]) -> bool {
+        let key = Key { database: self.session.decoder.database(), bytes };
+        self.engine.awaited_keys().is_some_and(|it| it.may_contain(self.engine.router.hash(key)))
     }
 
     /// Whether a blocking pop finds a key that no other client waits for, and so need not wait itself.
-    fn finds_elements(
-        &mut self,
-        call: ProgramCall<'_>,
-        database: Database,
-        context: &Context<'_>,
-        outbox: &mut impl Outbox,
-    ) -> bool {
-        // A stream may exist without new entries.
-        if matches!(call.kind, ProgramKind::XRead | ProgramKind::XReadGroup) {
-            return false;
-        }
-        for key in call.sources().take(COMMAND_KEYS_MAX) {
-            let request = inspection(key, database, context);
-            if self.awaited_keys().is_some_and(|awaited| awaited.may_contain(request.hash)) {
+    fn finds_elements(&mut self, call: ProgramCall<'_>) -> bool {
+        let now = self.context.now;
+        for key in call.sources() {
+            if self.is_awaited(key) {
                 return false;
             }
-            let owner = self.router.owner(&request);
-            let request = self.router.mapped(&request);
-            let Some(engine) = self.at_hand(owner, outbox) else { return false };
-            if engine.storage.look_at(&request, context.now).0 != WatchedState::Nothing {
+            let request = inspection(key, self.session.decoder.database(), self.context);
+            let stored = self.engine.router.mapped(&request);
+            let owner = self.core(self.engine.router.owner(&request));
+            if owner.storage.look_at(&stored, now).0 != WatchedState::Nothing {
                 return true;
             }
         }
         false
     }
 
-    /// The engine of `core`, if this thread has it and a read could execute there now.
-    #[inline]
-    pub(super) fn at_hand<'e>(
-        &'e mut self,
-        core: u32,
-        outbox: &'e mut impl Outbox,
-    ) -> Option<&'e mut Self> {
-        let engine = match core == self.router.core() {
-            true => self,
-            false => outbox
-                .neighbour(core, false)
-                .filter(|neighbour| neighbour.allows_shortcut() && self.allows_shortcut())?,
-        };
-        engine.is_free_for_transaction().then_some(engine)
-    }
-
     /// Replies to a SCAN that ends within the budget of a command.
-    fn scans_inline(
-        &mut self,
-        session: &mut Session,
-        command: &AdminCommand<'_>,
-        form: RespForm,
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) -> bool {
-        let core_count = self.router.config().core_count;
-        if self.transaction_rules.forbids_listings
-            || outbox.pressure_level() > 0
-            || !(0..core_count).all(|core| self.at_hand(core, outbox).is_some())
-        {
-            return false;
-        }
-        let scan_tag = self.storage.shard.scan_tag();
-        let mut tour = Tour::of(command, core_count, scan_tag, 0).expect("a scan is a tour");
-        let mut executor = std::mem::take(&mut self.inline_executor);
-        let mut keyspace = InlineKeys {
-            context: self.router.program_context(context.now, CAPACITY_BYTES, usize::MAX),
-            client: outbox.requester(0),
-            budget: Budget::new(COMMAND_REQUESTS),
-            declared: None,
-            cores: &mut InlineCores::new(),
-            engine: self,
-            outbox,
+    fn run_scan(&mut self, command: &AdminCommand<'_>, form: RespForm) -> Result<(), Obstacle> {
+        let AdminCommand::Resp(RespQuery::Scan(_, scan)) = command else {
+            return Err(Obstacle::NotInline);
         };
+        require(scan.count <= SCAN_COUNT_MAX && self.outbox.pressure_level() == 0)?;
+        require(!self.engine.transaction_rules.forbids_listings)?;
+        let core_count = self.engine.router.config().core_count;
+        if core_count as usize <= CORES_MAX {
+            (0..core_count).try_for_each(|core| self.add_core(core))?;
+            self.gather(&[], false)?;
+        } else {
+            require((0..core_count).all(|core| {
+                let owner = self.engine.at_hand(core, false, self.outbox);
+                owner.is_some_and(|it| it.is_free_for_transaction())
+            }))?;
+        }
+        let scan_tag = self.engine.storage.shard.scan_tag();
+        let mut tour = Tour::of(command, core_count, scan_tag, 0).expect("a scan is a tour");
+        let mut executor = std::mem::take(&mut self.engine.inline_executor);
+        let mut keyspace = self.keyspace(COMMAND_REQUESTS, CAPACITY_BYTES);
         let has_replied = executor.run(&mut tour, &mut keyspace) == Ok(Finish::Replied);
-        session.spend(COMMAND_REQUESTS - keyspace.budget.left());
+        let spent = COMMAND_REQUESTS - keyspace.budget.left();
+        self.session.spend(spent);
         if has_replied {
-            self.reply_with(form, &executor.reply(), context.now, out);
+            self.reply(form, &executor.reply());
         }
         executor.reset(Database::FIRST);
-        self.inline_executor = executor;
-        has_replied
+        self.engine.inline_executor = executor;
+        require(has_replied)
     }
 }
 
 /// A program that has begun inline, and has not finished.
 pub(super) struct Started {
     pub(super) executor: Executor,
-    pub(super) cores: InlineCores,
     /// The core on which it goes on, and to which the interpreter of a script belongs.
     pub(super) home: u32,
     /// The bytes that its reply and working data may have.
     pub(super) capacity: usize,
-    pub(super) now: Instant,
-    /// Whether it has written to the write-ahead log.
-    pub(super) has_logged: bool,
+    /// The [position](Caller::journal_position) of its cores when it began.
+    pub(super) journal_position: usize,
 }

@@ -4,42 +4,25 @@ use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 
-use super::ScriptReply;
-use super::inline::{
-    COMMAND_KEYS_MAX, CORES_MAX, InlineCores, InlineKeys, Obstacle, Started, add_core,
-};
+use super::gathering::{CORES_MAX, Obstacle, require};
+use super::inline::{COMMAND_KEYS_MAX, InlineKeys, Started};
 use super::scripting::{
-    InlineScript, Need, Runner, ScriptCall, ScriptHost, ScriptLocks, ScriptProgram, further_need,
+    InlineScript, Need, Runner, ScriptCall, ScriptHost, ScriptProgram, further_need,
 };
-use super::{CAPACITY_BYTES_MIN, ExecStage, await_script, needs_of, program_transaction};
-use crate::transaction::Transaction;
+use super::{
+    CAPACITY_BYTES_MIN, Caller, ExecStage, Purpose, needs_of, program_transaction, reply_bytes_max,
+};
 use crate::transaction::program::CLAIMS_AT_ONCE;
-use crate::{BoundedOutput, Engine, Outbox, Session};
+use crate::{BoundedOutput, Outbox};
 use ringlane_programs::Executor;
-use ringlane_protocol::Context;
 use ringlane_protocol::resp::{RespCommand, RespForm};
-use ringlane_shard::UndoLog;
 use ringlane_types::Budget;
 use ringlane_types::call::Arguments;
-use ringlane_types::key::{Database, Key};
+use ringlane_types::key::Key;
 use ringlane_types::program::{LockScope, ProgramNeeds};
 
 /// Budget, in requests, of a script that starts inline. The rest runs in later turns.
 const INLINE_REQUESTS: u32 = 512;
-
-/// A scripting command that begins at once.
-pub(super) struct InlineCall<'c> {
-    pub(super) host: &'c Arc<ScriptHost>,
-    pub(super) form: RespForm,
-    pub(super) call: ScriptCall<Arguments<'c>>,
-    pub(super) cores: &'c mut InlineCores,
-    /// See [`ScriptLocks::is_on_keys`].
-    pub(super) is_on_keys: bool,
-}
-
-fn has_borrowed(cores: &InlineCores, outbox: &impl Outbox) -> bool {
-    cores.iter().any(|(core, _)| outbox.is_borrowed(*core))
-}
 
 impl<O: Outbox> InlineKeys<'_, O> {
     /// Runs a script. Returns whether it has finished, and the cost in requests.
@@ -53,193 +36,126 @@ impl<O: Outbox> InlineKeys<'_, O> {
     }
 }
 
-impl Engine {
-    /// Checks that a scripting command can begin at once, and lists its `cores`.
+impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
+    /// Lists and gathers the cores that a scripting command locks.
     #[inline]
-    pub(super) fn inline_cores(
+    pub(super) fn gather_script(
         &mut self,
         call: &ScriptCall<Arguments<'_>>,
-        cores: &mut InlineCores,
-        outbox: &mut impl Outbox,
     ) -> Result<(), Obstacle> {
         use RespCommand::*;
-        let here = self.router.core();
-        match call.command {
-            // These reply in their first step, so they never need the locks of `take_over`.
-            ScriptExists | ScriptShow | ScriptKill | FunctionList | FunctionStats
-            | FunctionKill | FunctionDump => {
-                cores.push((here, UndoLog::default()));
-                return Ok(());
-            }
-            // The other subcommands are queued. They need an interpreter, of which few may be in
-            // use, or wait for the disk or for other nodes.
-            command if !command.runs_script() => return Err(Obstacle::Other),
-            // Only a transaction delivers a script's messages after its keyspace notifications.
-            _ if self.storage.cluster.is_some() || self.router.orders_events => {
-                return Err(Obstacle::Other);
-            }
-            _ if self.router.config().core_count == 1 => cores.push((here, UndoLog::default())),
-            _ => self.list_cores(call, cores).ok_or(Obstacle::Other)?,
+        let here = self.engine.router.core();
+        let core_count = self.engine.router.config().core_count;
+        // These reply in their first step, so they never need the locks of `take_over`.
+        if let ScriptExists | ScriptShow | ScriptKill | FunctionList | FunctionStats
+        | FunctionKill | FunctionDump = call.command
+        {
+            return self.add_core(here);
         }
-        if has_borrowed(cores, outbox) {
-            // With more keys, a long script could go on only by locking whole shards.
-            let has_many_keys =
-                call.command.script_keys(call.arguments).nth(COMMAND_KEYS_MAX).is_some();
-            // The interpreter is this core's, since it never leaves its thread. After a crash, a warm
-            // restart would therefore drop this shard too.
-            let is_guest = cores.iter().all(|(core, _)| *core != here);
-            let may_host =
-                !self.storage.shard.is_persistent() && self.transactions.journal_admits();
-            if has_many_keys || is_guest && !may_host {
-                return Err(Obstacle::Other);
-            }
-        }
-        self.admit_inline(cores, outbox)
-    }
-
-    /// Lists the cores that a script locks. `None` if they are too many.
-    fn list_cores(
-        &mut self,
-        call: &ScriptCall<Arguments<'_>>,
-        cores: &mut InlineCores,
-    ) -> Option<()> {
-        let mut add = |core: u32| add_core(cores, core).map(drop);
-        let core_count = self.router.config().core_count;
+        // The other subcommands are queued. They need an interpreter, of which few may be in
+        // use, or wait for the disk or for other nodes.
+        require(call.command.runs_script())?;
+        // Only a transaction delivers a script's messages after its keyspace notifications.
+        require(self.engine.storage.cluster.is_none() && !self.engine.router.orders_events)?;
         if call.cores != 0 && core_count <= u64::BITS {
-            return (0..core_count).filter(|core| call.cores >> core & 1 == 1).try_for_each(add);
+            let mut locked = (0..core_count).filter(|core| call.cores >> core & 1 == 1);
+            locked.try_for_each(|core| self.add_core(core))?;
+        } else {
+            let mut keys = self.engine.planner().script_keys(call);
+            keys.try_for_each(|key| self.add_core(self.engine.core_of(key)))?;
+            if self.cores.is_empty() {
+                (0..core_count).try_for_each(|core| self.add_core(core))?;
+            }
         }
-        let mut keys = self.planner().script_keys(call).peekable();
-        match keys.peek() {
-            None => (0..core_count).try_for_each(add),
-            Some(_) => keys.try_for_each(|key| add(self.core_of(key))),
-        }
-    }
-
-    /// Lists the cores that a script needs in order to run inline. `None` if it never could.
-    pub(super) fn cores_of_script(
-        &mut self,
-        command: RespCommand,
-        arguments: Arguments<'_>,
-        database: Database,
-    ) -> Option<InlineCores> {
-        let host = self.scripts.as_ref().filter(|_| command.runs_script())?;
-        let ScriptLocks { scope, may_publish, .. } =
-            self.script_locks(host, (command, arguments), database);
         // The subscribers to its messages may be anywhere.
-        let is_small = self.router.config().core_count as usize <= CORES_MAX;
-        let call = ScriptCall {
-            command,
-            arguments,
-            database,
-            version3: false,
-            is_tracked: false,
-            user: None,
-            scope: if may_publish && is_small { LockScope::Node } else { scope },
-            may_publish,
-            cores: 0,
-        };
-        let mut cores = InlineCores::new();
-        self.list_cores(&call, &mut cores).filter(|()| !self.router.orders_events)?;
-        Some(cores)
+        let may_be_heard = call.may_publish && core_count as usize <= CORES_MAX;
+        let all: [u32; CORES_MAX] = std::array::from_fn(|core| core as u32);
+        self.gather(&all[..if may_be_heard { core_count as usize } else { 0 }], true)?;
+        if !self.has_borrowed() {
+            return Ok(());
+        }
+        // With more keys, a long script could go on only by locking whole shards.
+        require(call.command.script_keys(call.arguments).nth(COMMAND_KEYS_MAX).is_none())?;
+        // The interpreter is this core's, since it never leaves its thread. After a crash, a warm
+        // restart would therefore drop this shard too.
+        let may_host =
+            !self.engine.storage.shard.is_persistent() && self.engine.transactions.journal_admits();
+        require(may_host || self.cores.iter().any(|(core, _)| *core == here))
     }
 
-    /// Begins a scripting command on its `cores`, and replies if it ends within its budget. An error
-    /// means that the script has been rolled back, and must run again.
-    pub(super) fn run_inline(
+    fn has_borrowed(&self) -> bool {
+        self.cores.iter().any(|(core, _)| self.outbox.is_borrowed(*core))
+    }
+
+    /// Begins a scripting command on its cores, and replies if it ends within its budget. An error
+    /// means that the script has been rolled back, and must run again. For `is_on_keys`, see
+    /// [`ScriptLocks`](super::scripting::ScriptLocks).
+    pub(super) fn run_script(
         &mut self,
-        session: &mut Session,
-        InlineCall { host, form, call, cores, is_on_keys }: InlineCall<'_>,
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
+        host: &Arc<ScriptHost>,
+        call: &ScriptCall<Arguments<'_>>,
+        form: RespForm,
+        is_on_keys: bool,
     ) -> Result<(), Need> {
-        let has_borrowed = has_borrowed(cores, outbox);
-        let (last, _) = *cores.last().expect("a script has a core");
+        let has_borrowed = self.has_borrowed();
+        let (last, _) = *self.cores.last().expect("a script has a core");
         // As in a transaction, the interpreter belongs to the last core, unless that may be another thread's.
-        let home = if has_borrowed { self.router.core() } else { last };
-        let logged = self.logged_by(cores, outbox);
-        let publisher = call.may_publish.then(|| self.router.message_order.add_publisher());
-        session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
+        let home = if has_borrowed { self.engine.router.core() } else { last };
+        let journal_position = self.journal_position();
+        let publisher = call.may_publish.then(|| self.engine.router.message_order.add_publisher());
+        self.session.spend(Runner::beginning_requests(call.command, call.arguments.0.len()));
         let mut runner = host.begin(home, call.clone());
         // A script's only key is in use from its first command on.
         let declared = call.command.script_keys(call.arguments);
+        let declared = declared.map(|bytes| Key { database: call.database, bytes });
         // If it turns out to be long, it does not keep other threads from their remaining keys.
         let mut hashes = ArrayVec::<_, COMMAND_KEYS_MAX>::new();
-        let is_on_keys = has_borrowed && is_on_keys && {
-            let hash = |bytes| self.router.hash(Key { database: call.database, bytes });
-            declared.clone().all(|key| hashes.try_push(hash(key)).is_ok())
-        };
+        let is_on_keys = has_borrowed
+            && is_on_keys
+            && declared.clone().all(|key| hashes.try_push(self.engine.router.hash(key)).is_ok());
         let count = if declared.clone().nth(1).is_some() { CLAIMS_AT_ONCE } else { 0 };
-        for bytes in declared.take(count) {
-            let key = Key { database: call.database, bytes };
-            self.use_inline(cores, self.router.core_of(key), self.router.stored_hash(key), outbox);
+        for key in declared.take(count) {
+            self.use_key(self.engine.router.core_of(key), self.engine.router.stored_hash(key));
         }
-        self.begin_inline(cores, outbox);
-        let mut executor = std::mem::take(&mut self.inline_executor);
+        self.begin_inline();
+        let mut executor = std::mem::take(&mut self.engine.inline_executor);
         executor.reset(call.database);
-        let capacity = super::reply_bytes_max(context);
-        let mut keyspace = InlineKeys {
-            context: self.router.program_context(context.now, capacity, capacity),
-            client: outbox.requester(0),
-            budget: Budget::new(INLINE_REQUESTS),
-            engine: self,
-            outbox,
-            cores,
-            declared: is_on_keys.then_some(&hashes),
-        };
+        let mut keyspace = self.keyspace(INLINE_REQUESTS, reply_bytes_max(self.context));
+        keyspace.declared = is_on_keys.then_some(&hashes);
         let script = InlineScript { host, runner: &mut runner };
         let (has_finished, spent) = keyspace.run(script, &mut executor);
         let is_on_keys = keyspace.declared.is_some();
-        session.spend(spent);
+        self.session.spend(spent);
         if has_finished {
             let result = executor.reply();
             let outcome = further_need(&result).map_or(Ok(()), Err);
             if outcome.is_ok() {
-                self.reply_to_script(
-                    session,
-                    ScriptReply::local(form, result),
-                    context,
-                    out,
-                    outbox,
-                );
+                self.reply_to_script(form, result, false);
             }
-            self.end_inline(cores, runner.is_aborted(), context.now, outbox);
+            self.end_inline(runner.is_aborted());
             // The script has counted the receivers, so it would have become a transaction if another
             // thread had any, or if an earlier message were on its way to them.
             for sent in runner.take_publications() {
-                self.publish_inline(session, sent.kind, sent.channel(), sent.message(), outbox);
-                self.deliver(session, out);
+                self.publish(sent.kind, sent.channel(), sent.message());
+                self.engine.deliver(self.session, self.out);
             }
             host.end(home, runner);
             executor.reset(call.database);
-            self.inline_executor = executor;
+            self.engine.inline_executor = executor;
             return outcome;
         }
-        let program = ScriptProgram::of(Arc::clone(host), home, runner);
-        let mut transaction = program_transaction(context, outbox);
-        transaction.is_script_on_keys = is_on_keys;
-        self.plan_rest(&mut transaction, program, &call);
-        transaction.set_publisher(publisher.flatten());
-        let has_logged = self.logged_by(cores, outbox) > logged;
-        let capacity = CAPACITY_BYTES_MIN;
-        let now = context.now;
-        let started = Started { executor, cores: cores.take(), home, capacity, now, has_logged };
-        self.take_over(transaction, started, outbox);
-        await_script(session, form, call.arguments, context.now, ExecStage::Away);
-        Ok(())
-    }
-
-    /// Plans the `transaction` in which a script goes on.
-    fn plan_rest(
-        &mut self,
-        transaction: &mut Transaction,
-        program: ScriptProgram,
-        call: &ScriptCall<Arguments<'_>>,
-    ) {
         assert!(call.command.runs_script(), "only a script releases the locks that it is given");
-        let reach = if transaction.is_script_on_keys { LockScope::Keys } else { call.scope };
-        let planned = (Box::new(program) as _, ProgramNeeds { reach, ..needs_of(call) });
-        let planner = self.planner();
-        planner.plan_program(transaction, planned, planner.script_keys(call), call.database);
+        let program = Box::new(ScriptProgram::of(Arc::clone(host), home, runner));
+        let mut transaction = program_transaction(self.context, self.outbox);
+        transaction.is_script_on_keys = is_on_keys;
+        let reach = if is_on_keys { LockScope::Keys } else { call.scope };
+        let planned = (program as _, ProgramNeeds { reach, ..needs_of(call) });
+        let planner = self.engine.planner();
+        planner.plan_program(&mut transaction, planned, planner.script_keys(call), call.database);
+        transaction.set_publisher(publisher.flatten());
+        let capacity = CAPACITY_BYTES_MIN;
+        self.take_over(transaction, Started { executor, home, capacity, journal_position });
+        self.execute(Purpose::Script, form, call.arguments.0.to_vec(), ExecStage::Away);
+        Ok(())
     }
 }

@@ -2,57 +2,40 @@
 //! [split](crate::multi_key). KEYS and DBSIZE are transactions too, so that they see no other one half
 //! done. So is a PUBLISH that has to follow keyspace notifications.
 
-use crate::{BoundedOutput, Engine, Outbox, Session};
+use super::Caller;
+use crate::{BoundedOutput, Outbox};
 use ringlane_protocol::resp::{RespCommand, RespForm, RespQuery, TransactionCommand};
-use ringlane_protocol::{AdminCommand, Context, ReplyContext, ReplyForm};
+use ringlane_protocol::{AdminCommand, ReplyForm};
 use ringlane_types::call::Arguments;
 
-impl Engine {
+impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
     /// Begins KEYS or DBSIZE as a transaction. Returns false for a command that the node executes.
     #[cold]
-    pub(crate) fn begins_tour(
-        &mut self,
-        session: &mut Session,
-        (command, reply_context): (&AdminCommand<'_>, &ReplyContext<'_>),
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) -> bool {
+    pub(crate) fn begins_tour(&mut self, command: &AdminCommand<'_>, form: ReplyForm) -> bool {
         let (AdminCommand::Resp(query), ReplyForm::Resp(form), None) =
-            (command, reply_context.form, &self.storage.cluster)
+            (command, form, &self.engine.storage.cluster)
         else {
             return false;
         };
-        let mut arguments = Vec::new();
         match (form.command, query) {
-            (RespCommand::DbSize, RespQuery::ItemCount(_)) => {}
+            (RespCommand::DbSize, RespQuery::ItemCount(_)) => self.begin_alone(form, &[]),
             (RespCommand::Keys, RespQuery::Keys(_, pattern))
-                if !self.transaction_rules.forbids_listings =>
+                if !self.engine.transaction_rules.forbids_listings =>
             {
-                Arguments::push(&mut arguments, pattern);
+                self.begin_alone(form, &[pattern]);
             }
             _ => return false,
         }
-        let count = u32::from(!arguments.is_empty());
-        let command = TransactionCommand::MultiKey(form.command, Arguments(&arguments), count);
-        self.begin_planning(session, command, form, context, out, outbox);
         true
     }
 
-    /// Begins PUBLISH or SPUBLISH as a transaction.
-    pub(crate) fn begin_publication(
-        &mut self,
-        session: &mut Session,
-        form: RespForm,
-        words: [&[u8]; 2],
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) {
+    /// Begins a transaction of the one command that has these arguments.
+    pub(crate) fn begin_alone(&mut self, form: RespForm, words: &[&[u8]]) {
         let mut arguments = Vec::new();
-        words.into_iter().for_each(|word| Arguments::push(&mut arguments, word));
-        let command = TransactionCommand::MultiKey(form.command, Arguments(&arguments), 2);
-        self.begin_planning(session, command, form, context, out, outbox);
+        words.iter().for_each(|word| Arguments::push(&mut arguments, word));
+        let count = words.len() as u32;
+        let command = TransactionCommand::MultiKey(form.command, Arguments(&arguments), count);
+        self.begin_planning(command, None, form);
     }
 }
 

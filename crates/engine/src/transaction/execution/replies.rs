@@ -6,7 +6,7 @@ use super::super::messages::encoded;
 use super::super::rollback::LONG_REPLIES;
 use super::super::{OWN, Transaction, Verdict};
 use super::dependent::Dependent;
-use super::{ExecStage, Execution, Purpose, ScriptReply, inspection, resp, split_read, take_word};
+use super::{ExecStage, Execution, Purpose, inspection, resp, split_read, take_word};
 use crate::micro_clock::with_micros;
 use crate::output::write_reply;
 use crate::{BoundedOutput, Engine, Outbox, Session, Stop, quantum};
@@ -101,8 +101,7 @@ impl Engine {
         if let (Purpose::Script, ExecStage::Replying(transaction)) =
             (execution.purpose, &mut execution.stage)
         {
-            let reply = ScriptReply::next_of(execution.form, transaction);
-            self.reply_to_script(session, reply, context, out, outbox);
+            self.caller(session, context, out, outbox).reply_from(execution.form, transaction);
             return None;
         }
         while !session.quantum.is_spent() {
@@ -200,8 +199,7 @@ impl Engine {
                 let ReplyForm::Resp(form) = reply_context.form else { unreachable!("not RESP") };
                 *position += consumed;
                 self.commands.call(&reply_context.form);
-                let reply = ScriptReply::next_of(form, transaction);
-                self.reply_to_script(session, reply, context, out, outbox);
+                self.caller(session, context, out, outbox).reply_from(form, transaction);
             }
             // Planning skips the commands about the connection, and the user may have lost one since.
             Step::Admin { consumed, command: AdminCommand::Denied(denial), reply_context } => {

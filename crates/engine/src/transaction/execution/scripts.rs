@@ -14,19 +14,17 @@ use super::super::program::CLAIMS_AT_ONCE;
 use super::scripting::{calls_and_result, further_need, reads_and_result};
 use std::sync::Arc;
 
-use super::inline::InlineCores;
-use super::inline_script::InlineCall;
 use super::scripting::{
     Need, ScriptCall, ScriptHost, ScriptLocks, ScriptProgram, published_and_reply,
 };
 use super::{
-    CAPACITY_BYTES_MIN, ExecStage, ScriptReply, await_script, needs_of, program_transaction, resp,
+    CAPACITY_BYTES_MIN, Caller, ExecStage, Obstacle, Purpose, needs_of, program_transaction, resp,
 };
 use crate::message_order::MESSAGES_KEY;
 use crate::output::write_reply;
 use crate::transaction::libraries::changes_libraries;
 use crate::transaction::{Phase, Planner, Transaction};
-use crate::{BoundedOutput, Engine, Outbox, Session, quantum};
+use crate::{BoundedOutput, Outbox, Session, quantum};
 use ringlane_protocol::command_stats::Failure;
 use ringlane_protocol::resp::{ChannelCommand, RespCommand, RespDecoder, RespForm};
 use ringlane_protocol::{Context, ReplyContext, ReplyForm, Step};
@@ -221,75 +219,64 @@ impl Planner<'_> {
     }
 }
 
-impl Engine {
-    /// Starts a scripting command. All earlier requests of the connection must have their replies.
+impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
+    /// Starts a scripting command. Returns false if it waits for its cores.
     pub(super) fn begin_script(
         &mut self,
-        session: &mut Session,
-        asked: (RespForm, RespCommand, Arguments<'_>),
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) {
-        let (form, database) = (asked.0, resp(&mut session.decoder).database());
+        form: RespForm,
+        command: RespCommand,
+        arguments: Arguments<'_>,
+    ) -> bool {
         // Taken rather than cloned, because all cores would write to the reference count.
-        let Some(host) = self.scripts.take() else {
+        let Some(host) = self.engine.scripts.take() else {
             let error = format!("-{SWITCHED_OFF}\r\n");
-            let response = Response::Data(EncodedResp(error.as_bytes()));
-            return self.reply_to_script(
-                session,
-                ScriptReply::local(form, response),
-                context,
-                out,
-                outbox,
-            );
+            self.reply_to_script(form, Response::Data(EncodedResp(error.as_bytes())), false);
+            return true;
         };
-        let locks = self.script_locks(&host, (asked.1, asked.2), database);
-        let call = self.planner().script_call(session, asked, database, locks);
-        let cores = &mut InlineCores::new();
-        if self.inline_cores(&call, cores, outbox).is_ok() {
-            let call = InlineCall { host: &host, form, call, cores, is_on_keys: locks.is_on_keys };
-            if let Err(need) = self.run_inline(session, call, context, out, outbox) {
-                self.scripts = Some(host);
-                return self.restart_script(session, asked, need, context, out, outbox);
-            }
-        } else {
-            let stage = self.planner().send_script(&host, call, locks.is_on_keys, context, outbox);
-            await_script(session, form, asked.2, context.now, stage);
+        let database = self.session.decoder.database();
+        let locks = self.script_locks(&host, command, arguments);
+        let asked = (form, command, arguments);
+        let call = self.engine.planner().script_call(self.session, asked, database, locks);
+        let gathered = self.gather_script(&call);
+        let mut need = None;
+        if gathered.is_ok() {
+            need = self.run_script(&host, &call, form, locks.is_on_keys).err();
+        } else if gathered == Err(Obstacle::NotInline) {
+            let planner = self.engine.planner();
+            let stage =
+                planner.send_script(&host, call, locks.is_on_keys, self.context, self.outbox);
+            self.execute(Purpose::Script, form, arguments.0.to_vec(), stage);
         }
-        self.scripts = Some(host);
+        self.engine.scripts = Some(host);
+        need.into_iter().for_each(|need| self.restart_script(form, arguments, need));
+        gathered != Err(Obstacle::Waits)
     }
 
     /// Starts a script again that has been rolled back because it has a further `need`.
-    pub(super) fn restart_script(
-        &mut self,
-        session: &mut Session,
-        asked: (RespForm, RespCommand, Arguments<'_>),
-        need: Need,
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
-    ) {
-        let script = { asked.2 }.next().expect("a call names its script");
-        self.scripts.as_ref().expect("a script has run").needs.insert(script, need);
-        self.begin_script(session, asked, context, out, outbox);
+    pub(super) fn restart_script(&mut self, form: RespForm, arguments: Arguments<'_>, need: Need) {
+        let script = { arguments }.next().expect("a call names its script");
+        self.engine.scripts.as_ref().expect("a script has run").needs.insert(script, need);
+        self.cores.clear();
+        self.waits = None;
+        self.begin_script(form, form.command, arguments);
     }
 
     /// What a scripting command outside MULTI locks.
     #[inline]
-    pub(super) fn script_locks(
+    fn script_locks(
         &self,
         host: &ScriptHost,
-        (command, arguments): (RespCommand, Arguments<'_>),
-        database: Database,
+        command: RespCommand,
+        arguments: Arguments<'_>,
     ) -> ScriptLocks {
-        if !command.runs_script() || self.storage.cluster.is_some() {
+        let crate::Engine { router, storage, .. } = &*self.engine;
+        let is_pinned = router.pinned().contains(self.session.decoder.database());
+        if !command.runs_script() || storage.cluster.is_some() {
             return ScriptLocks::NONE;
         }
-        let is_wide = self.router.config().core_count == 1
-            || self.storage.shard.is_followed()
-            || command.script_keys(arguments).next().is_none()
-                && !self.router.pinned().contains(database)
+        let is_wide = router.config().core_count == 1
+            || storage.shard.is_followed()
+            || command.script_keys(arguments).next().is_none() && !is_pinned
             || arguments.0.len() > CLAIMS_AT_ONCE
                 && command.script_keys(arguments).nth(CLAIMS_AT_ONCE).is_some();
         let script = { arguments }.next().unwrap_or_default();
@@ -298,26 +285,31 @@ impl Engine {
             Some(needs) => ScriptLocks {
                 scope: LockScope::Cores,
                 may_publish: needs.contain(Need::Messages),
-                is_on_keys: !needs.contain(Need::Cores) && !self.router.pinned().contains(database),
+                is_on_keys: !needs.contain(Need::Cores) && !is_pinned,
             },
         }
     }
 
-    /// Writes a script's reply. In a cluster, also publishes its messages.
+    /// Writes the reply of the next script in a finished `transaction`.
+    pub(super) fn reply_from(&mut self, form: RespForm, transaction: &mut Transaction) {
+        let is_published = transaction.is_published();
+        self.reply_to_script(form, transaction.next_program_reply(), is_published);
+    }
+
+    /// Writes a script's reply. In a cluster, also publishes its messages, unless the leader of its keys has.
     pub(super) fn reply_to_script(
         &mut self,
-        session: &mut Session,
-        ScriptReply { form, response, is_published }: ScriptReply<'_>,
-        context: &Context<'_>,
-        out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
+        form: RespForm,
+        response: Response<'_>,
+        is_published: bool,
     ) {
+        let Self { engine, session, context, out, outbox, .. } = self;
         let (mut messages, response) = match response {
             Response::Data(data) => {
                 let (reads, result) = reads_and_result(data);
-                reads.for_each(|key| session.record_past_read(&mut self.pubsub, key));
+                reads.for_each(|key| session.record_past_read(&mut engine.pubsub, key));
                 let (calls, result) = calls_and_result(result);
-                self.storage.hooks.monitor_script_calls(calls);
+                engine.storage.hooks.monitor_script_calls(calls);
                 let (messages, reply) = published_and_reply(result);
                 session.spend(quantum::of_input(data.0.len()));
                 (messages, Response::Data(reply))
@@ -325,11 +317,11 @@ impl Engine {
             other => (&b""[..], other),
         };
         let reply_context = ReplyContext::plain(ReplyForm::Resp(form));
-        self.commands.end(Failure::of(&reply_context.form, &response));
+        engine.commands.end(Failure::of(&reply_context.form, &response));
         if let Response::Data(EncodedResp([b'-', error @ ..])) = response {
-            self.commands.record_code(error);
+            engine.commands.record_code(error);
         }
-        write_reply(&reply_context, &response, &mut session.pipeline, context.now, out);
+        write_reply(&reply_context, &response, &mut session.pipeline, context.now, *out);
         while !messages.is_empty() {
             let database = resp(&mut session.decoder).database();
             let mut decoder = RespDecoder::of_script(session.user.clone(), database);
@@ -342,9 +334,9 @@ impl Engine {
             else {
                 if let Step::Admin { reply_context, .. } = step {
                     // Called only to record the denial.
-                    let _ = self.admission.authorize_nested(
+                    let _ = engine.admission.authorize_nested(
                         session,
-                        self.router.databases(),
+                        engine.router.databases(),
                         &mut step,
                         &reply_context,
                         "lua",
@@ -353,11 +345,18 @@ impl Engine {
                 break;
             };
             if is_published {
-                self.pubsub.counters.messages_published += 1;
-            } else if self.storage.cluster.is_some() {
-                self.execute_on_channel(session, command, &reply_context, context.now, out, outbox);
+                engine.pubsub.counters.messages_published += 1;
+            } else if engine.storage.cluster.is_some() {
+                engine.execute_on_channel(
+                    session,
+                    command,
+                    &reply_context,
+                    context.now,
+                    *out,
+                    *outbox,
+                );
             }
-            self.commands.call(&reply_context.form);
+            engine.commands.call(&reply_context.form);
             messages = &messages[consumed..];
         }
     }

@@ -6,7 +6,7 @@
 
 use super::arrival::word_count;
 use super::invocation::{Invocation, KEY_LENGTH, wrong_number};
-use super::{Decoded, Facts, Mode, RespDecoder, is_key};
+use super::{Before, Decoded, Facts, Mode, RespDecoder, is_key};
 use crate::resp::flags;
 use crate::resp::{RespCommand, TransactionCommand};
 use crate::{Context, ImmediateReply, Limits, Step};
@@ -44,6 +44,8 @@ pub struct Collected {
     last: Option<RespCommand>,
     /// The connection's mode before MULTI.
     mode_before: Mode,
+    /// What undoing the step of EXEC restores. Decoding the queued commands replaces the decoder's own.
+    before_exec: Option<Before>,
 }
 
 /// Where the watched keys are.
@@ -100,11 +102,6 @@ impl RespDecoder {
         self.transaction.as_deref().map_or(0, bytes)
     }
 
-    /// The queued commands and the watched keys.
-    pub fn collected(&self) -> Option<&Collected> {
-        self.transaction.as_deref()
-    }
-
     /// The number of queued commands; `None` outside MULTI.
     pub fn collected_count(&self) -> Option<u32> {
         let is_open = self.mode == Mode::Collecting;
@@ -150,7 +147,16 @@ impl RespDecoder {
     /// If there is none.
     pub fn take_collected(&mut self) -> Box<Collected> {
         assert_eq!(self.mode, Mode::Collecting, "EXEC is refused without MULTI");
-        self.end_transaction().expect("begun by MULTI")
+        let mut collected = self.end_transaction().expect("begun by MULTI");
+        collected.before_exec = self.about.as_ref().and_then(|about| about.before);
+        collected
+    }
+
+    /// Reverses [`Self::take_collected`], so that the step of EXEC can be [undone](Self::undo_step).
+    pub fn put_back(&mut self, collected: Box<Collected>) {
+        self.about.iter_mut().for_each(|about| about.before = collected.before_exec);
+        self.mode = Mode::Collecting;
+        self.transaction = Some(collected);
     }
 
     /// Keeps the buffers of a transaction that has ended for the next one, if they are small.
