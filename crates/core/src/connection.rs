@@ -178,10 +178,13 @@ impl Connection {
         self.socket.into_iter().for_each(|socket| self.host.close(socket, b""));
     }
 
-    /// Whether more replies of the same batch are expected from other cores at any moment, so that
-    /// one send can probably carry all of them.
+    /// Whether more replies of the same batch are expected at any moment, from other cores or from the next
+    /// turn, so that one send can probably carry all of them.
     pub(super) fn should_defer_send(&mut self) -> bool {
-        let waits = (!self.session.pipeline.is_empty() || self.session.is_transaction_away())
+        let has_yielded = self.lists.contains(List::Ready) && !self.pending.is_empty();
+        let waits = (!self.session.pipeline.is_empty()
+            || self.session.is_transaction_away()
+            || has_yielded)
             && !self.session.is_receiving_value()
             && self.input != Input::AwaitingNode
             && !self.is_aborted()

@@ -44,6 +44,7 @@ pub(super) struct Borrower {
     is_in_batch: bool,
     /// Carries the borrowed cores' changes to the write-ahead log.
     lane: JournalLane,
+    loan_count: u64,
 }
 
 struct Borrowed {
@@ -77,6 +78,7 @@ impl Borrower {
             batch: None,
             is_in_batch: false,
             lane: JournalLane::default(),
+            loan_count: 0,
         }
     }
 
@@ -137,6 +139,7 @@ impl Borrower {
             Borrowed { core, is_written: false, has_left_work: false, fill_count, touched_bytes };
         assert!(self.loans[number].replace(loan).is_none(), "a core is borrowed once");
         self.borrowed.push(number);
+        self.loan_count += 1;
         Loan::AtHand
     }
 
@@ -167,6 +170,11 @@ impl Borrower {
 }
 
 impl ThreadCores {
+    /// How often the thread has borrowed a core.
+    pub fn loan_count(&self) -> u64 {
+        self.borrower.loan_count
+    }
+
     /// Leaves the cores to other threads until [`ThreadCores::reclaim`], apart from the `kept` ones. Nothing
     /// but waiting may be done in between. The thread `is_idle` if it knows of no further work.
     #[inline]

@@ -43,9 +43,10 @@ fn a_command_on_the_keys_of_sleeping_threads_wakes_none() {
             format!("EVAL {SCRIPT} 2 {a} {b}"),
             format!("EVAL {SCRIPT} 2 {b} {b}"),
             format!("LPUSH {{{a}}}l 1\r\nRPOPLPUSH {{{a}}}l {{{b}}}l\r\nBRPOP {{{b}}}l 0"),
+            format!("MSET {a} 1 {b} 1\r\nMGET {a} {b}"),
         ];
         if threads <= 8 {
-            commands.push(format!("MSET {a} 1 {b} 1\r\nMGET {a} {b}\r\nSCAN 0"));
+            commands.push("SCAN 0".into());
         }
         for command in commands.iter().map(|it| format!("{it}\r\n")) {
             // The first run compiles its script, and takes new memory.
@@ -76,6 +77,65 @@ fn transactions_that_find_a_core_in_use_share_one_loan() {
         node.turn(0);
         assert!(clients.iter().all(|it| node.read(it).matches(':').count() == 3 * units));
     }
+}
+
+#[test]
+fn a_command_that_has_waited_for_a_core_executes_and_counts_once() {
+    let mut node = MemoryNode::start(2);
+    let ([a, b], client) = (node.keys(), node.connect(0));
+    // A client with a name has more state to restore.
+    node.talk(&client, &format!("CLIENT SETNAME one\r\nSET {a} 0\r\nSET {b} 0\r\n"));
+    node.talk_alone(&client, &format!("EVAL {SCRIPT} 2 {a} {b}\r\nCONFIG RESETSTAT\r\n"));
+    node.talk(&client, "");
+    for (name, request, reply) in [
+        (
+            "exec",
+            format!("MULTI\r\nINCR {b}\r\nMGET {a} {b}\r\nEXEC"),
+            ":2\r\n*2\r\n$1\r\n1\r\n$1\r\n2",
+        ),
+        ("eval", format!("EVAL {SCRIPT} 2 {a} {b}"), ":5"),
+        ("watch", format!("WATCH {b}"), "+OK"),
+        ("exists", format!("EXISTS {a} {b}"), ":2"),
+        ("rename", format!("RENAME {a} {b}"), "+OK"),
+    ] {
+        node.talk_alone(&client, "PING\r\n");
+        node.net.write(&client, format!("{request}\r\n").as_bytes());
+        // The owner is amid a turn of its own.
+        node.turn(0);
+        assert!(node.threads[0].0.has_work() && !node.has_notified(1), "{name}");
+        let replies = node.talk_alone(&client, "");
+        assert!(replies.ends_with(&format!("{reply}\r\n")), "{name}: {replies}");
+        let stats = node.talk(&client, "INFO commandstats\r\n");
+        assert!(stats.contains(&format!("cmdstat_{name}:calls=1,")), "{stats}");
+    }
+}
+
+#[test]
+fn a_client_of_long_values_waits_for_their_core_instead_of_getting_a_copy() {
+    let mut node = MemoryNode::start(2);
+    let ([_, key], client) = (node.keys(), node.connect(0));
+    node.talk(&client, &format!("SETRANGE {key} 99999 x\r\nGET {key}\r\n"));
+    node.talk_alone(&client, "PING\r\n");
+    let capacity = shard(&node, 1).foreign_pin_bytes_max();
+    node.net.write(&client, format!("*2\r\n$3\r\nGET\r\n${}\r\n{key}\r\n", key.len()).as_bytes());
+    node.turn(0);
+    assert!(!node.has_notified(1));
+    node.borrowing_turn(0);
+    assert_eq!(shard(&node, 1).foreign_pin_bytes_max(), capacity - 100_000);
+    assert!(node.talk(&client, "").ends_with("x\r\n"));
+}
+
+#[test]
+fn the_replies_of_a_pipeline_that_waits_for_a_core_leave_together() {
+    let mut node = MemoryNode::start(2);
+    let ([own, far], client) = (node.keys(), node.connect(0));
+    node.talk_alone(&client, "PING\r\n");
+    node.net.write(&client, format!("INCR {own}\r\nWATCH {far}\r\n").as_bytes());
+    node.turn(0);
+    node.borrowing_turn(0);
+    assert_eq!(node.read(&client), "");
+    node.turn(0);
+    assert_eq!(node.read(&client), ":1\r\n+OK\r\n");
 }
 
 #[test]
