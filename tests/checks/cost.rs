@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use rand::SeedableRng;
 use ringlane_harness::{has_tool, require};
 use ringlane_protocol::resp::RespCommand;
+use ringlane_simulation::{Connection, Simulation};
 
 use crate::explore::{Case, Check, Failure, Random, Report, explore, tracer};
 use crate::known_failures::KnownFailures;
@@ -244,4 +245,22 @@ fn replicated_bytes() {
 #[test]
 fn replicated_bytes_of_several_groups() {
     Cost::check(Meter::Groups, "SUNIONSTORE");
+}
+
+/// Waits until each of the clients has got `count` replies, none of which may be an error.
+fn await_replies(simulation: &mut Simulation, clients: &mut [Connection], count: usize) {
+    let mut missing = clients.len() * count;
+    for _ in 0..100_000 {
+        let due = clients.iter().filter_map(|client| client.readable_at(simulation)).min();
+        simulation.step(due);
+        for client in clients.iter_mut() {
+            let replies = client.receive(simulation).expect("the connection stays open");
+            assert_eq!(replies.iter().find_map(crate::commands::error_of), None);
+            missing -= replies.len();
+        }
+        if missing == 0 {
+            return;
+        }
+    }
+    panic!("{missing} commands have no reply");
 }

@@ -49,6 +49,8 @@ pub struct SimNode {
     pub state: Arc<SharedNode>,
     /// The threads whose instructions the cost check counts.
     pub counted_threads: std::ops::Range<usize>,
+    /// Whether it also counts the work of the thread that writes the write-ahead log.
+    pub counts_log_writer: bool,
     threads: Vec<SimThread>,
     /// For each core, the connections in its listener's queue.
     accepted: Vec<Vec<OwnedFd>>,
@@ -65,7 +67,7 @@ pub struct SimNode {
 impl SimNode {
     pub(crate) fn start(number: usize, shape: &Shape, machine: &Host, net: &MemoryNet) -> Self {
         let (config, woken) = (shape.config_of(number), Arc::new(AtomicU64::new(u64::MAX)));
-        let cores = shape.cores();
+        let cores = shape.cores_of(number);
         let millis_ahead = Arc::new(AtomicI64::new(machine.millis_ahead));
         let host = net.host_with(cores, millis_ahead.clone(), woken.clone());
         let (hash_seed, secret) = (host.random(), HashSecret::of_seed(host.random()));
@@ -115,6 +117,7 @@ impl SimNode {
             .then(|| Control::new(&state, address(number), hash_seed, recovered.flatten()));
         Self {
             counted_threads: 0..cores,
+            counts_log_writer: false,
             threads: threads.collect(),
             accepted: (0..cores).map(|_| Vec::new()).collect(),
             inboxes: Inboxes::new(cores),
@@ -126,6 +129,12 @@ impl SimNode {
             paused_until: Duration::ZERO,
             millis_ahead,
         }
+    }
+
+    /// How often one of its threads has borrowed a core, or has passed a batch of messages to one.
+    pub fn handover_count(&self) -> u64 {
+        let loans: u64 = self.threads.iter().map(|it| it.thread_cores.loan_count()).sum();
+        loans + self.cores().map(Core::batches_sent).sum::<u64>()
     }
 
     /// Its cores, in no particular order.
@@ -227,7 +236,9 @@ impl SimNode {
     }
 
     pub(crate) fn run_disk(&mut self, now: Duration) {
-        self.log.iter_mut().for_each(|log| log.run(&self.state, now));
+        if let Some(log) = &mut self.log {
+            run(self.counts_log_writer, || log.run(&self.state, now));
+        }
     }
 
     /// When a thread will run its next turn. A thread that nobody wakes sleeps, as in the server.
@@ -265,8 +276,8 @@ impl SimNode {
         if *is_deferring && completions.is_empty() && !thread_cores.has_work() {
             thread_cores.end_deferrals();
         }
-        let run = if self.counted_threads.contains(&number) { run_counted } else { run_cores };
-        run(thread_cores, &mut self.accepted, completions);
+        let is_counted = self.counted_threads.contains(&number);
+        run(is_counted, || run_cores(thread_cores, &mut self.accepted, completions));
         thread_cores
             .cores()
             .filter_map(|core| thread_cores.core(core))
@@ -299,10 +310,17 @@ impl SimNode {
     }
 }
 
-/// The cost check counts the instructions of this function, and finds it by name.
+/// Runs `work`, which the cost checks see if it `is_counted`.
+fn run(is_counted: bool, work: impl FnOnce()) {
+    let mut work = Some(work);
+    let work = &mut || work.take().expect("it runs once")();
+    if is_counted { run_counted(work) } else { work() }
+}
+
+/// The cost checks count the instructions of this function, and find it by name.
 #[inline(never)]
-fn run_counted(cores: &mut ThreadCores, accepted: &mut [Vec<OwnedFd>], events: Vec<Completion>) {
-    run_cores(cores, accepted, events);
+fn run_counted(work: &mut dyn FnMut()) {
+    work();
     // Keeps the call above from becoming a jump.
     std::hint::black_box(());
 }

@@ -136,7 +136,7 @@ impl Simulation {
 
     /// A client's socket, connected to a random core. `None` if the node is down.
     pub fn connect_client(&mut self, at: usize) -> Option<OwnedFd> {
-        let core = self.random.random_range(0..self.shape.cores());
+        let core = self.random.random_range(0..self.shape.cores_of(at));
         self.connect_to_core(at, core)
     }
 
@@ -271,7 +271,7 @@ impl Simulation {
     }
 
     fn run_node(&mut self, at: usize) {
-        let (now, threads) = (self.net.now(), self.shape.cores());
+        let (now, threads) = (self.net.now(), self.shape.cores_of(at));
         let overload = self.overload_of(at);
         let Some(node) = self.nodes[at].as_mut().filter(|node| node.paused_until <= now) else {
             return;

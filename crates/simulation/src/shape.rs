@@ -22,6 +22,8 @@ pub struct Shape {
     pub routers: usize,
     /// The number of zones, to which the nodes belong in turn; 0 for none.
     pub zones: usize,
+    /// The cores of each node but the first, if they are fewer than `config` gives that one.
+    pub other_cores: Option<usize>,
     /// The size of a receive buffer. Small buffers split requests anywhere.
     pub buffer_bytes: usize,
     /// Whether the nodes keep changing their number of threads. Otherwise each core has its own.
@@ -58,6 +60,7 @@ impl Shape {
             nodes,
             routers: 0,
             zones: 0,
+            other_cores: None,
             buffer_bytes: 16 << 10,
             moves_cores: false,
             turn_chance: 0.9,
@@ -115,9 +118,13 @@ impl Shape {
         self.replicated_log.is_some() && !self.has_groups
     }
 
-    /// The number of cores of each node.
+    /// The number of cores of each node, unless there are [`other_cores`](Self::other_cores).
     pub fn cores(&self) -> usize {
         self.config.core_count()
+    }
+
+    pub(crate) fn cores_of(&self, node: usize) -> usize {
+        self.other_cores.filter(|_| node > 0).unwrap_or(self.cores())
     }
 
     /// Whether the nodes form a cluster.
@@ -136,6 +143,7 @@ impl Shape {
 
     pub(crate) fn config_of(&self, node: usize) -> Config {
         let mut config = Config { port: FIRST_PORT + node as u16, ..self.config.clone() };
+        config.cpus.truncate(self.cores_of(node));
         if let Some(cluster) = &mut config.cluster {
             cluster.node_id = format!("n{node}");
             (cluster.listen, cluster.advertise) = (address(node), address(node).into());

@@ -3,6 +3,8 @@
 //!
 //! One client sends one command or transaction at a time, so nothing is shared within a batch, and
 //! every turn of a thread stands for a wake-up. No shard is lent, since that takes neither a message nor a wake-up.
+//!
+//! A further check has busy threads that lend their shards. There the cost may not depend on the length of a pipeline.
 
 use ringlane_harness::{has_tool, require};
 use ringlane_simulation::{Connection, Shape, Simulation};
@@ -63,7 +65,11 @@ struct Node {
 
 impl Node {
     fn new(threads: usize) -> Self {
-        let shape = Shape { turn_chance: 1.0, lending_chance: 0.0, ..Shape::new(1, threads) };
+        Self::lending(threads, 0.0)
+    }
+
+    fn lending(threads: usize, lending_chance: f64) -> Self {
+        let shape = Shape { turn_chance: 1.0, lending_chance, ..Shape::new(1, threads) };
         let mut simulation = Simulation::form(1, shape, None).unwrap();
         let client = Connection::open(&mut simulation, 0, 0).expect("the node runs");
         Self { simulation, client }
@@ -112,6 +118,50 @@ fn check(meter: Meter) {
         }
     }
     assert!(failures.is_empty(), "on {THREADS:?} threads:\n{}", failures.join("\n"));
+}
+
+/// The least wake-ups and hand-overs for which each thread answers a pipeline of so many `units`.
+fn cost_of_pipelines(
+    node: &mut Node,
+    clients: &mut [Connection],
+    load: (&str, &str),
+    units: usize,
+) -> [u64; 2] {
+    let shards = KEYS.min(clients.len() - 1);
+    let unit = node.commands(load, shards);
+    let pipeline = Vec::from_iter(unit.iter().cycle().take(units * unit.len()).cloned());
+    let simulation = &mut node.simulation;
+    let counts = (0..REPETITIONS).map(|_| {
+        let before = [simulation.turns, simulation.node(0).handover_count()];
+        clients.iter().for_each(|client| client.send(simulation, &pipeline));
+        super::await_replies(simulation, clients, pipeline.len());
+        [simulation.turns - before[0], simulation.node(0).handover_count() - before[1]]
+    });
+    counts
+        .reduce(|one, other| [one[0].min(other[0]), one[1].min(other[1])])
+        .expect("there are several")
+}
+
+#[test]
+fn the_units_of_a_turn_share_its_wake_ups_and_handovers() {
+    let mut failures = Vec::new();
+    for threads in THREADS {
+        let mut node = Node::lending(threads, 1.0);
+        let open = |core| Connection::open(&mut node.simulation, 0, core).expect("the node runs");
+        let mut clients = Vec::from_iter((0..threads).map(open));
+        for load in LOADS {
+            let [one, many] =
+                [1, 16].map(|units| cost_of_pipelines(&mut node, &mut clients, load, units));
+            let line =
+                format!("{} on {threads} threads: {one:?} for 1 unit, {many:?} for 16", load.0);
+            println!("{line}");
+            // Sixteen units of every client can be more than a core serves in one turn.
+            if one.into_iter().zip(many).any(|(one, many)| many > 2 * one) {
+                failures.push(line);
+            }
+        }
+    }
+    assert!(failures.is_empty(), "wake-ups and hand-overs:\n{}", failures.join("\n"));
 }
 
 #[test]

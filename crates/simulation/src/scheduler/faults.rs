@@ -74,7 +74,7 @@ impl Simulation {
         self.faults.push(ActiveFault { fault, node: at, until });
         match fault {
             Fault::Stall => {
-                let thread = self.random.random_range(0..self.shape.cores());
+                let thread = self.random.random_range(0..self.shape.cores_of(at));
                 self.node(at).stall(thread, until);
             }
             Fault::Pause => self.node(at).paused_until = until,
