@@ -92,6 +92,13 @@ TRANSFER = (
     "redis.call('decr', KEYS[1]) return redis.call('incr', KEYS[2])",
     *("2", "from:__rand_int__", "to:__rand_int__"),
 )
+CLAIM_JOB = (
+    "EVAL",
+    ("redis.call('incr', KEYS[1]) redis.call('zadd', KEYS[2], 1, ARGV[1]) "
+     "redis.call('hset', KEYS[3], 'owner', ARGV[1]) return redis.call('get', KEYS[4])"),
+    *("4", "claims:__rand_int__", "due:__rand_int__", "job:__rand_int__", "data:__rand_int__"),
+    "worker",
+)
 
 
 def command_rows(
@@ -118,13 +125,19 @@ WEB_APPLICATION = (
 )
 # Each load with its fill, and the most CPU against one core when every core has a thread.
 ACROSS_THREADS = {
-    "SET": (STRINGS, "", 1.2),
-    "GET": (f"GET {KEY}", STRINGS, 1.2),
-    "LPUSH": ("LPUSH list:__rand_int__ __data__", "", 1.5),
+    "SET": (STRINGS, "", 1.35),
+    "GET": (f"GET {KEY}", STRINGS, 1.35),
+    "LPUSH": ("LPUSH list:__rand_int__ __data__", "", 1.35),
+    "LMOVE": (
+        "LMOVE list:__rand_int__ list:__rand_int__ LEFT RIGHT",
+        "LPUSH list:__rand_int__ a b c d",
+        1.5,
+    ),
     "MGET of 10": ("MGET" + f" {KEY}" * 10, STRINGS, 1.5),
     "MSET of 10": ("MSET" + f" {KEY} __data__" * 10, "", 1.5),
     "DEL of 5": ("DEL" + f" {KEY}" * 5, "", 1.5),
     "MULTI of 5": (f"MULTI ; 5 INCR {KEY} ; EXEC", "", 1.5),
+    "MULTI with a TTL": (f"MULTI ; INCR {KEY} ; EXPIRE {KEY} 60 ; EXEC", "", 1.5),
     "web application": (WEB_APPLICATION, STRINGS, 1.5),
 }
 # One load for each family of commands, with its fill. Each uses 1,000 keys or elements.
@@ -204,8 +217,16 @@ ROWS = [
         for row in thread_rows(name, spelled(words, depth, 100_000, fill), own_cpu)
     ),
     *thread_rows("EVAL two keys", Command(TRANSFER, 16, 100_000), 2.0),
+    *thread_rows("EVAL four keys", Command(CLAIM_JOB, 16, 10_000), 2.0),
+    Row("pinned 9:1, 50 connections", GetSet(), Target(1.1, 1.0), Layout.PINNED, "valkey"),
     *(
-        Row(f"{name} of {size} KB", spelled(words, 1, 200, STRINGS, size * 1000), Target(0.9))
+        Row(
+            f"{prefix}{name} of {size} KB",
+            spelled(words, 1, 200, STRINGS, size * 1000),
+            Target(0.9),
+            layout,
+        )
+        for prefix, layout in (("", Layout.SHARED), ("pinned ", Layout.PINNED))
         for name, words in (("SET", STRINGS), ("GET", f"GET {KEY}"))
         for size in (16, 256)
     ),
