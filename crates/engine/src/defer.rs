@@ -221,8 +221,7 @@ impl Engine {
         if pipeline.conflicts(order) {
             return Self::defer(&self.router, pipeline, request, reply_context, order, None);
         }
-        if is_here && (!order.is_serial() || pipeline.is_empty() && !self.must_queue(request.hash))
-        {
+        if is_here && (!order.is_serial() || pipeline.is_empty()) {
             return self.execute_limited(request, order, reply_context, pipeline, now, out);
         }
         if self.has_adjustments {

@@ -53,6 +53,7 @@ impl Engine {
         outbox: &mut impl Outbox,
     ) -> Progress<'b> {
         let mut at = 0;
+        let mut parts_at_once = 0;
         loop {
             if !matches!(session.upcoming, InputState::Request)
                 && let Some(stop) =
@@ -92,9 +93,13 @@ impl Engine {
                     None => {}
                 }
             }
+            // The parts of a command share no batch with the requests after it, which may have to wait.
+            let is_cleared = parts_at_once > 0;
+            let capacity = if is_cleared { capacity.min(parts_at_once) } else { capacity };
             let begun = at;
             let mut batch = Batch::new();
             let mut beyond = self.parse(session, input, &mut at, capacity, context, &mut batch);
+            parts_at_once = parts_at_once.saturating_sub(batch.len());
             if self.has_adjustments {
                 self.storage.hooks.monitor_batch(&batch, &input[begun..]);
                 self.admit(session, (&mut batch, &mut beyond), context.now, out, outbox);
@@ -107,12 +112,13 @@ impl Engine {
             if self.router.config().core_count > 1 {
                 self.borrow_for_batch(&batch, &session.pipeline, outbox);
             }
-            if self.is_contended_for(session, &batch) {
+            if !is_cleared && self.is_contended_for(session, &batch) {
                 self.execute_contended(&mut batch, session, context.now, out, outbox);
             } else if self.storage.cluster.is_none() {
                 let pipeline = &mut session.pipeline;
                 let work = self.execute_batch::<STANDALONE>(
                     &mut batch,
+                    is_cleared,
                     pipeline,
                     context.now,
                     out,
@@ -174,7 +180,8 @@ impl Engine {
                                 .awaits_cores_of(asked)
                         {
                             return session.stop_before(at, Stop::QuantumUsed);
-                        } else if self.splits(session, asked, context, outbox) {
+                        } else if let Some(parts) = self.split(session, asked, context, outbox) {
+                            parts_at_once = parts;
                             continue;
                         }
                     }
@@ -406,14 +413,16 @@ impl Engine {
     ) {
         let writes = batch.iter().filter(|asked| asked.request.operation.may_change());
         self.record_written(session, writes.map(|asked| asked.request.full_key()));
-        self.execute_batch::<CLUSTERED>(batch, &mut session.pipeline, now, out, outbox);
+        self.execute_batch::<CLUSTERED>(batch, false, &mut session.pipeline, now, out, outbox);
     }
 
-    /// Executes or forwards the batch's requests in order. Returns the work of neighbours' shards.
+    /// Executes or forwards the batch's requests in order. Returns the work of neighbours' shards. If the batch
+    /// `is_cleared`, its shards have been found free.
     #[inline]
     fn execute_batch<const IS_CLUSTERED: bool>(
         &mut self,
         batch: &mut Batch<'_>,
+        is_cleared: bool,
         pipeline: &mut Pipeline,
         now: Instant,
         out: &mut impl BoundedOutput,
@@ -456,7 +465,8 @@ impl Engine {
             if !IS_CLUSTERED
                 && !is_own
                 && pipeline.is_empty()
-                && let Some(work) = self.execute_on_neighbour(asked, pipeline, now, out, outbox)
+                && let Some(neighbour) = self.free_neighbour(*owner, request, is_cleared, outbox)
+                && let Some(work) = self.execute_on_neighbour(neighbour, asked, pipeline, now, out)
             {
                 neighbour_work += work;
                 continue;

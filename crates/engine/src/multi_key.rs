@@ -56,43 +56,44 @@ impl<'b> MultiKey<'b> {
 }
 
 impl Engine {
-    /// Whether a command executes key by key now. If so, the connection's decoder splits it next.
+    /// If a command executes key by key now, makes the connection's decoder split it next. Returns how many of its
+    /// requests have to execute at once, whatever else has arrived for their shards meanwhile.
     #[inline(never)]
-    pub(crate) fn splits(
+    pub(crate) fn split(
         &mut self,
         session: &mut Session,
         asked: MultiKey<'_>,
         context: &Context<'_>,
         outbox: &mut impl Outbox,
-    ) -> bool {
+    ) -> Option<usize> {
         let (database, is_alone) = (session.decoder.database(), session.pipeline.is_empty());
+        let parts = asked.count as usize / asked.arguments_per_key();
+        let mut parts_at_once = 0;
         if let Some(coordinator) = self.coordinator() {
             // No transaction accepts a stale value.
             let is_backed = self.backing.is_some() && self.must_wait_by_key(asked, database);
             if !is_backed && !coordinator.allows_stale_reads() {
-                return false;
+                return None;
             }
         } else if asked.count > SPLIT_ARGUMENTS || asked.arguments.0.len() > SPLIT_BYTES {
-            return false;
+            return None;
         } else if self.backing.is_some() && self.must_wait_by_key(asked, database) {
-            if !is_alone {
-                return false;
-            }
+            is_alone.then_some(())?;
         } else if self.backing.is_some() && asked.writes()
             || outbox.pressure_level() > 0
             || self.could_pass_blocked(asked, database)
             || self.has_too_long_key(asked, database)
         {
-            return false;
-        } else if !is_alone || !self.executes_at_once(asked, database, outbox) {
-            if !self.may_send_group(asked.command, &session.pipeline, outbox) {
-                return false;
-            }
-            let parts = asked.count as usize / asked.arguments_per_key();
+            return None;
+        } else if is_alone && self.executes_at_once(asked, database, outbox) {
+            parts_at_once = parts;
+        } else if self.may_send_group(asked.command, &session.pipeline, outbox) {
             session.pipeline.begin_split(parts as u16, reply_bytes_max(context));
+        } else {
+            return None;
         }
         resp(&mut session.decoder).split_next();
-        true
+        Some(parts_at_once)
     }
 
     /// Whether a command has a key that may have to wait for the database, which no transaction can.
@@ -143,7 +144,7 @@ impl Engine {
         let is_logged = asked.writes() && self.storage.shard.has_journal();
         let is_free = |engine: &Engine| {
             let shard = &engine.storage.shard;
-            !engine.is_contended()
+            !(engine.is_contended() || shard.has_promises())
                 && (cores == 1 || engine.allows_shortcut())
                 && (cores == 1 || !is_logged || engine.transactions.journal_admits())
                 && (asked.command != RespCommand::MSet

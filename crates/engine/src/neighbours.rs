@@ -98,31 +98,32 @@ impl Engine {
         }
     }
 
-    /// The engine of core `owner`, if that is a neighbour which can serve `request` at once.
+    /// The engine of core `owner`, if that is a neighbour which can serve `request` at once, or `was_free` for its command.
     #[inline]
     pub(crate) fn free_neighbour<'o>(
         &self,
         owner: u32,
         request: &Request<'_>,
+        was_free: bool,
         outbox: &'o mut impl Outbox,
     ) -> Option<&'o mut Engine> {
         let neighbour = outbox.neighbour(owner, request.operation.may_change())?;
-        let is_free = !neighbour.is_contended() && !neighbour.yields_to_blocked(request);
+        let is_free =
+            was_free || !neighbour.is_contended() && !neighbour.yields_to_blocked(request);
         (is_free && neighbour.allows_shortcut() && self.allows_shortcut()).then_some(neighbour)
     }
 
-    /// Executes a request for another core's key, if that core is a neighbour and can serve it at
-    /// once. Returns the work of its shard. The connection must have no request in flight.
+    /// Executes a request on a free `neighbour`, unless its reply is too long. Returns the work of its shard. The
+    /// connection must have no request in flight.
     #[inline]
     pub(crate) fn execute_on_neighbour(
         &mut self,
-        ParsedRequest { request, reply_context, owner }: &mut ParsedRequest<'_>,
+        neighbour: &mut Engine,
+        ParsedRequest { request, reply_context, .. }: &mut ParsedRequest<'_>,
         pipeline: &mut Pipeline,
         now: Instant,
         out: &mut impl BoundedOutput,
-        outbox: &mut impl Outbox,
     ) -> Option<u32> {
-        let neighbour = self.free_neighbour(*owner, request, outbox)?;
         let is_sent_from_item = matches!(request.operation, Operation::Get(_))
             && !(request.operation.returns_copy() || reply_context.form.copies_value())
             && !reply_context.form.is_part();

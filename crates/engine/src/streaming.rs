@@ -336,7 +336,7 @@ impl Engine {
             _ => {
                 let request = codec::decode_request(&value.request).expect(OWN);
                 self.is_backed(&request)
-                    || self.free_neighbour(value.owner, &request, outbox).is_none()
+                    || self.free_neighbour(value.owner, &request, false, outbox).is_none()
             }
         };
         if must_queue {
@@ -493,7 +493,7 @@ impl Engine {
             let neighbour = match value {
                 Body::Staged(_) => outbox.neighbour(owner, true),
                 _ if pipeline.replied() != sequence || self.is_backed(&request) => None,
-                _ => self.free_neighbour(owner, &request, outbox),
+                _ => self.free_neighbour(owner, &request, false, outbox),
             };
             if let Some(neighbour) = neighbour {
                 neighbour.traffic.served += 1;

@@ -6,6 +6,7 @@ use super::{MemoryNode, check_log_of_pipelines};
 use ringlane_config::JournalConfig;
 use ringlane_io::CoreSet;
 use ringlane_shard::Shard;
+use ringlane_types::key::Database;
 
 const SCRIPT: &str = r#""return(redis.call('incr',KEYS[1])+redis.call('incr',KEYS[2]))""#;
 
@@ -107,6 +108,22 @@ fn a_command_that_has_waited_for_a_core_executes_and_counts_once() {
         assert!(replies.ends_with(&format!("{reply}\r\n")), "{name}: {replies}");
         let stats = node.talk(&client, "INFO commandstats\r\n");
         assert!(stats.contains(&format!("cmdstat_{name}:calls=1,")), "{stats}");
+    }
+}
+
+#[test]
+fn a_command_on_several_keys_stays_whole_before_a_request_that_has_to_wait() {
+    let mut node = MemoryNode::start(2);
+    let ([own, far], [writer, waiter]) = (node.keys(), [0, 0].map(|it| node.connect(it)));
+    node.talk(&waiter, "BLPOP queue 0\r\n");
+    node.talk(&writer, "ACL SETUSER limited on nopass ~* +@all -get\r\nAUTH limited any\r\n");
+    for next in ["DEL queue", "RPUSH queue job", "GET refused"] {
+        node.talk(&writer, &format!("DEL {own} {far}\r\n"));
+        node.talk_alone(&writer, "PING\r\n");
+        node.net.write(&writer, format!("MSET {own} 1 {far} 1\r\n{next}\r\n").as_bytes());
+        node.borrowing_turn(0);
+        assert_eq!(shard(&node, 1).items_in(Database::FIRST), 1, "{next}");
+        assert!(node.talk(&writer, "").starts_with("+OK\r\n"), "{next}");
     }
 }
 
