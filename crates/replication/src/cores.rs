@@ -1,6 +1,7 @@
 //! Sends orders and reports between the cores and the replicator, and wakes their receivers.
 
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::fence;
 
 use crate::host::Mesh;
 use crate::shared::{Order, REPLICATOR_CORE, Report, SharedReplication};
@@ -32,6 +33,18 @@ impl Cores<'_> {
     pub fn report(&mut self, from: u32, report: Report) {
         self.shared.reports.send((from, report));
         self.mesh.notify(REPLICATOR_CORE);
+    }
+
+    /// Like [`Self::report`], for the end of a turn. That wakes no replicator which would only let it gather.
+    #[inline]
+    pub fn report_turn(&mut self, from: u32, report: Report) {
+        let SharedReplication { reports, is_gathering, queued_bytes, limits, .. } = self.shared;
+        reports.send((from, report));
+        // Either this finds the flag cleared, or the replicator finds the report after clearing it.
+        fence(SeqCst);
+        if !is_gathering.load(SeqCst) || queued_bytes.load(SeqCst) >= limits.slice_bytes as u64 {
+            self.mesh.notify(REPLICATOR_CORE);
+        }
     }
 
     #[inline]

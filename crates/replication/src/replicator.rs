@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::fence;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
@@ -97,7 +98,7 @@ struct Work {
     readable: Vec<u64>,
     /// The node stops, and has no clients left.
     is_stopping: bool,
-    /// When a lease ends, or a copy may go on.
+    /// When a lease ends, a copy may go on, or the turns have gathered for long enough.
     resume_at: Option<Instant>,
 }
 
@@ -376,6 +377,10 @@ impl Replicator {
         if let Some(writes) = self.restored_writes.take() {
             cores.order_all(&Order::RestoreProvisional(Arc::new(writes)));
         }
+        if cores.shared.is_gathering.load(SeqCst) {
+            cores.shared.is_gathering.store(false, SeqCst);
+            fence(SeqCst);
+        }
         self.take_reports(cores);
         self.syncs.review(&self.ledger, now, cores);
         let Self { me, grouping, ref mut post, ref mut ledger, .. } = *self;
@@ -597,6 +602,11 @@ impl Work {
         let group = self.groups.first_mut();
         self.full_members.review(group, cx);
         single.offer_reads(group, cx);
+        if let Some(time) = group.service.as_deref().and_then(|it| it.gathers_for(group, cx)) {
+            cx.cores.shared.is_gathering.store(true, SeqCst);
+            let end = now.after(time + Duration::from_millis(1));
+            self.resume_at = Some(self.resume_at.map_or(end, |at| at.min(end)));
+        }
         let unlogged_bytes = group.service.as_deref().map_or(0, Service::unlogged_bytes);
         let is_entry_full = unlogged_bytes > cx.cores.shared.limits.entry_bytes_max;
         if cx.cores.shared.is_entry_full.load(SeqCst) != is_entry_full {

@@ -430,6 +430,8 @@ pub struct SharedReplication {
     pub(crate) is_full: AtomicBool,
     /// The changes that wait for the end of a transaction exceed [`LogLimits::entry_bytes_max`].
     pub(crate) is_entry_full: AtomicBool,
+    /// The replicator lets turns gather for the next entry, and takes the reports soon without being woken.
+    pub(crate) is_gathering: AtomicBool,
     /// The cores of a follower whose shard can soon store no more of the log.
     pub(crate) overdrawn_cores: AtomicU32,
     /// The acknowledged writes that wait in the memory of the cores for a write quorum.
@@ -505,6 +507,7 @@ impl SharedReplication {
             lease_micros: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
             is_entry_full: AtomicBool::new(false),
+            is_gathering: AtomicBool::new(false),
             overdrawn_cores: AtomicU32::new(0),
             provisional_writes: AtomicU64::new(0),
             are_followers_full: AtomicBool::new(false),

@@ -36,11 +36,9 @@ fn a_leader_names_the_departed_member_that_it_waits_for_until_that_is_forgotten(
     let mut group = form(shape);
     group.call("SET key value");
     // It dies as it leaves, and so cannot announce that it serves no more reads.
+    let epoch = group.simulation.epoch();
     assert!(group.simulation.leave(2));
-    let has_left = |it: &Simulation| {
-        it.nodes[0].as_ref().unwrap().state.members().unwrap().ring_nodes.len() == 2
-    };
-    group.simulation.wait_for("the node has left the roster", has_left).unwrap();
+    group.simulation.wait_for("the node has left the roster", |it| it.epoch() > epoch).unwrap();
     group.simulation.crash(2);
     group.simulation.pass(2 * SECOND);
     group.simulation.inject(Fault::Crash, 0, SECOND);

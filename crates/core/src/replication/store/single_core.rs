@@ -293,7 +293,7 @@ impl SingleCore {
         let counted = self.commits.report_counting(&cores.shared.counting_cores);
         let awaited = self.changed_in.max(sending.last_awaited()).max(counted);
         if awaited == Some(self.commits.turn()) {
-            cores.report(
+            cores.report_turn(
                 self.core,
                 Report::Led(GROUP, LeaderReport::EndOfTurn(self.commits.end_turn())),
             );

@@ -189,16 +189,20 @@ impl Service {
         }
     }
 
+    /// For how long the next entry still lets turns gather, unless the last one is committed earlier.
+    pub(crate) fn gathers_for(&self, group: &Group, cx: &GroupContext<'_, '_>) -> Option<Duration> {
+        (self.is_open() && self.batch.len() < cx.cores.shared.limits.slice_bytes).then_some(())?;
+        let mut recent =
+            self.waiting.iter().rev().take_while(|it| cx.uptime < it.since + GATHER_MAX);
+        let pending = recent.find(|it| it.awaited.outcome(group) == Outcome::Pending)?;
+        Some(pending.since + GATHER_MAX - cx.uptime)
+    }
+
     /// Appends an entry if replies wait for it, however long it is: the shards already have its changes.
     pub(crate) fn append(&mut self, group: &mut Group, cx: &mut GroupContext<'_, '_>) {
         let limits = &cx.cores.shared.limits;
         cx.cores.hold(&mut self.is_holding, self.batch.is_stuck());
-        let mut recent =
-            self.waiting.iter().rev().take_while(|it| cx.uptime < it.since + GATHER_MAX);
-        let gathers = self.is_open()
-            && self.batch.len() < limits.slice_bytes
-            && recent.any(|it| it.awaited.outcome(group) == Outcome::Pending);
-        if gathers || !self.batch.is_awaited() {
+        if !self.batch.is_awaited() || self.gathers_for(group, cx).is_some() {
             return;
         }
         self.logged_bytes += self.batch.whole_records().len() as u64;
