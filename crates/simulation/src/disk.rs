@@ -89,7 +89,8 @@ impl LogWriter {
     }
 
     /// Ends the sync in progress if it is due, and then writes what the cores have queued.
-    pub(crate) fn run(&mut self, node: &SharedNode, now: Duration) {
+    /// The cost checks see the writer's own work if it `is_counted`, and never that of the disk.
+    pub(crate) fn run(&mut self, node: &SharedNode, now: Duration, is_counted: bool) {
         let wake = |cores: &[AtomicBool]| {
             let waiting = (0..cores.len()).filter(|core| cores[*core].swap(false, SeqCst));
             waiting.for_each(|core| node.host.wake(core));
@@ -110,8 +111,10 @@ impl LogWriter {
             return;
         }
         let whole = self.writer.whole();
-        let grown = self.writer.add(&mut self.intake, self.shared.queue.handed());
-        self.shared.counted().written_bytes += grown;
+        crate::node::run(is_counted, || {
+            let grown = self.writer.add(&mut self.intake, self.shared.queue.handed());
+            self.shared.counted().written_bytes += grown;
+        });
         if self.shared.record_taken(self.intake.position()) {
             node.wake_all();
         }
