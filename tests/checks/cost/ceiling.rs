@@ -60,7 +60,7 @@ fn serial_instructions(threads: usize, counted: SerialThread) -> u64 {
     let mut clients = Vec::from_iter((1..threads).map(open));
     let pipelines = Vec::from_iter((1..threads).map(|core| writes(&mut simulation, core)));
     let mut round = || {
-        clients.iter().zip(&pipelines).for_each(|(client, it)| client.send(&mut simulation, it));
+        clients.iter().zip(&pipelines).for_each(|(client, it)| client.send(&simulation, it));
         await_replies(&mut simulation, &mut clients, PIPELINE);
     };
     round();

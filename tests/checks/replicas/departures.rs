@@ -1,7 +1,7 @@
 //! Scripted cases of members that are gone for good.
 
 use ringlane_config::ClusterConfig;
-use ringlane_simulation::{Fault, Shape, Simulation};
+use ringlane_simulation::{Fault, Shape};
 use ringlane_types::scan_cursor::KeyCursor;
 
 use super::cases::{SECOND, form};

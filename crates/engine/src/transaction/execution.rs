@@ -423,11 +423,8 @@ impl Engine {
             session.upcoming = InputState::Request;
             session.update_decoder_user();
             let arguments = Arguments(&execution.commands);
-            self.caller(session, context, out, outbox).restart_script(
-                execution.form,
-                arguments,
-                need,
-            );
+            let mut caller = self.caller(session, context, out, outbox);
+            caller.restart_script(execution.form, arguments, need);
             session.execution()?;
             return self.go_on_with_transaction(session, context, out, outbox);
         }
