@@ -1,7 +1,7 @@
 //! Hash commands (HSET, HGET, HDEL, HGETALL and others).
 
 use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, Refusal};
-use crate::layout::{deadline, is_live, push_string, push_value, text, value};
+use crate::layout::{deadline, is_live, push_string, push_value, text, value, value_bytes};
 use crate::long_reply::Shown;
 use crate::memory::{Memory, NoMemory};
 use crate::sequence::Growth;
@@ -18,6 +18,13 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let hash = &self.collection.elements;
         let found = hash.find(field, self.context.seed, self.memory)?;
         Some(hash.get(&found, self.memory)).filter(|element| is_live(element, self.now))
+    }
+
+    /// Like `live_field`, but it may return only the [head](crate::layout::has_head) of the element.
+    pub(crate) fn live_head(&self, field: &[u8]) -> Option<&[u8]> {
+        let hash = &self.collection.elements;
+        let found = hash.find(field, self.context.seed, self.memory)?;
+        Some(hash.head(&found, self.memory)).filter(|element| is_live(element, self.now))
     }
 
     /// Stores a field that expires at `until`, or never. Returns whether it is new.
@@ -105,7 +112,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let removed = self.for_arguments(|run| {
             let field = run.argument()?;
             // The outcome must not depend on whether expired fields were swept yet.
-            let is_hidden = run.collection.is_timed() && run.live_field(field).is_none();
+            let is_hidden = run.collection.is_timed() && run.live_head(field).is_none();
             Ok(!is_hidden && run.remove_field(field))
         })?;
         self.reply.integer(removed);
@@ -140,7 +147,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// HSETNX.
     pub(crate) fn set_new_field(&mut self) -> Outcome {
         let (field, value) = (self.argument()?, self.argument()?);
-        let is_new = self.live_field(field).is_none() && self.put_field(field, value, None)?;
+        let is_new = self.live_head(field).is_none() && self.put_field(field, value, None)?;
         self.reply.integer(is_new.into());
         Ok(())
     }
@@ -160,7 +167,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// HEXISTS.
     pub(crate) fn has_field(&mut self) -> Outcome {
         let field = self.argument()?;
-        let is_there = self.live_field(field).is_some();
+        let is_there = self.live_head(field).is_some();
         self.reply.integer(is_there.into());
         Ok(())
     }
@@ -180,7 +187,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// HSTRLEN.
     pub(crate) fn field_bytes(&mut self) -> Outcome {
         let field = self.argument()?;
-        let bytes = self.live_field(field).map_or(0, |element| value(element).len());
+        let bytes = self.live_head(field).map_or(0, value_bytes);
         self.reply.integer(bytes as i64);
         Ok(())
     }

@@ -13,6 +13,7 @@ use crate::layout::{
 use crate::memory::Memory;
 use crate::progress::SLICE_ELEMENTS;
 use crate::scores::{read, written};
+use crate::sequence::Reading;
 use crate::sequence::visit_integers;
 use crate::streams::PlainStream;
 use crate::{BlockList, Collection, layout_of};
@@ -118,7 +119,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             }
             _ => PlainStream::default(),
         };
-        self.for_range(range.clone(), false, |_, element, reply, _| {
+        self.for_range(range.clone(), false, Reading::Whole, |_, element, reply, _| {
             match layout_of(value_type) {
                 _ if value_type == ValueType::Stream => reply.bytes(stream.convert(element)),
                 Layout::Ranked => {

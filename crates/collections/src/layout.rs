@@ -30,6 +30,8 @@ const LONG: u8 = 0xfe;
 const LONGEST: u8 = 0xff;
 /// The string is the value of a field, and begins with its deadline.
 const TIMED: u8 = 1;
+/// Bytes of the longest prefix, which a string with a deadline always has.
+const PREFIX_BYTES_MAX: usize = 5;
 /// Bytes of a deadline.
 pub(crate) const DEADLINE_BYTES: usize = 6;
 /// Maximum size of the packed form of a list or stream, and of any that is sent to another node.
@@ -195,11 +197,31 @@ pub(crate) fn value(element: &[u8]) -> &[u8] {
     &text(rest)[if is_timed(rest) { DEADLINE_BYTES } else { 0 }..]
 }
 
-/// When a field expires, in milliseconds since 1970.
+/// The length of a field's value. The [head](has_head) of the element suffices.
+pub(crate) fn value_bytes(element: &[u8]) -> usize {
+    let rest = &element[string(element).1..];
+    let (start, end) = string(rest);
+    end - start - if is_timed(rest) { DEADLINE_BYTES } else { 0 }
+}
+
+/// When a field expires, in milliseconds since 1970. The [head](has_head) of the element suffices.
 #[inline]
 pub(crate) fn deadline(element: &[u8]) -> Option<u64> {
     let rest = &element[string(element).1..];
-    is_timed(rest).then(|| read_deadline(text(rest).first_chunk().expect("it is timed")))
+    is_timed(rest)
+        .then(|| read_deadline(rest[PREFIX_BYTES_MAX..].first_chunk().expect("it is timed")))
+}
+
+/// Whether the `beginning` of an element has its *head*: its name, and the length and deadline of a value.
+pub(crate) fn has_head(beginning: &[u8]) -> bool {
+    string(beginning).1 + PREFIX_BYTES_MAX + DEADLINE_BYTES <= beginning.len()
+}
+
+/// Whether the string with which `bytes` begin is `sought`. If its length differs, its beginning suffices.
+#[inline]
+pub(crate) fn has_text(bytes: &[u8], sought: &[u8]) -> bool {
+    let (start, end) = string(bytes);
+    end - start == sought.len() && bytes[start..end] == *sought
 }
 
 /// Whether a field has not expired.

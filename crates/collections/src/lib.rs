@@ -57,7 +57,7 @@ pub use options::positions;
 use progress::PAUSED;
 pub use progress::{Pace, SliceProgress};
 pub use relocation::LocatedBlock;
-pub use scores::{read as read_score, written as written_score};
+pub use scores::{read as read_score, write as write_score, written as written_score};
 use sequence::Sequence;
 pub use sequence::WIDE_BLOCK_BYTES_MAX;
 use sequence::fixed_width::Even;
@@ -84,6 +84,7 @@ pub struct Collection {
     swept: Instant,
     /// The number of a stream's consumer groups, if they have been counted.
     group_count: Option<u32>,
+    last_uses: Option<Box<streams::LastUses>>,
 }
 
 /// What a command may use besides the collection.
@@ -127,7 +128,16 @@ impl Collection {
         let mut scores = Sequence::new(index_layout_of(value_type));
         scores.is_index = true;
         let (element, even, swept) = Default::default();
-        Self { value_type, elements, scores, element, even, swept, group_count: None }
+        Self {
+            value_type,
+            elements,
+            scores,
+            element,
+            even,
+            swept,
+            group_count: None,
+            last_uses: None,
+        }
     }
 
     /// Replaces the contents with `packed`; an empty string means an empty collection.
@@ -138,7 +148,9 @@ impl Collection {
         if std::mem::replace(&mut self.value_type, value_type) != value_type {
             self.scores.load(index_layout_of(value_type), &[0, 0]);
         }
-        (self.swept, self.group_count) = (Instant::default(), None);
+        self.swept = Instant::default();
+        self.group_count = None;
+        self.last_uses = None;
         let packed = if packed.is_empty() { &[0, 0] } else { packed };
         self.elements.load(layout_of(value_type), packed);
     }

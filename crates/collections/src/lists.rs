@@ -3,11 +3,12 @@
 use crate::command_context::{
     CommandContext, NOT_AN_INTEGER, OUT_OF_RANGE, Outcome, SYNTAX, reply_text,
 };
-use crate::layout::{push_listed, text};
+use crate::layout::{has_text, push_listed, string};
 use crate::long_reply::Shown;
 use crate::memory::Memory;
 use crate::options::{position, positions};
 use crate::progress::{PAUSED, Pace, Removal, SLICE_ELEMENTS};
+use crate::sequence::Reading;
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
 
@@ -141,8 +142,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         };
         self.check(value)?;
         let mut found = None;
-        self.for_range(0..self.collection.count(), false, |index, element, _, _| {
-            found = (text(element) == pivot).then_some(index);
+        let reading = Reading::OfLength(pivot.len());
+        self.for_range(0..self.collection.count(), false, reading, |index, element, _, _| {
+            found = has_text(element, pivot).then_some(index);
             found.is_none()
         })?;
         let Some(index) = found else {
@@ -166,12 +168,18 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         if self.context.pace != Pace::IfShort && !self.context.is_bounded {
             return self.remove_while_searching(value, most, count < 0);
         }
-        self.for_range(0..self.collection.count(), count < 0, |index, element, _, progress| {
-            if text(element) == value {
-                progress.indexes.push(index);
-            }
-            progress.indexes.len() < most
-        })?;
+        let reading = Reading::OfLength(value.len());
+        self.for_range(
+            0..self.collection.count(),
+            count < 0,
+            reading,
+            |index, element, _, progress| {
+                if has_text(element, value) {
+                    progress.indexes.push(index);
+                }
+                progress.indexes.len() < most
+            },
+        )?;
         self.context.check_removed(self.progress.indexes.len())?;
         self.reply.integer(self.progress.indexes.len() as i64);
         if count < 0 {
@@ -187,13 +195,16 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             let index = |left| if from_end { list.count() - 1 - left } else { left };
             let (mut passed, mut bytes, mut is_found) = (0, 0, false);
             let look = |element: &[u8]| {
-                is_found = text(element) == value;
-                (passed, bytes) = (passed + usize::from(!is_found), bytes + text(element).len());
+                is_found = has_text(element, value);
+                passed += usize::from(!is_found);
+                let (start, end) = string(element);
+                bytes += end.min(element.len()) - start;
                 !is_found && passed < SLICE_ELEMENTS && bytes < 16 << 10
             };
+            let reading = Reading::OfLength(value.len());
             match from_end {
-                true => list.visit_back(index(left), self.memory, look),
-                false => list.visit(index(left), self.memory, look),
+                true => list.visit_back(reading, index(left), self.memory, look),
+                false => list.visit_for(reading, index(left), self.memory, look),
             }
             self.progress.position += passed;
             if is_found {
@@ -256,15 +267,20 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let range = if rank > 0 { 0..most } else { length - most..length };
         // More positions would not fit in a reply.
         let enough = wanted.unwrap_or(1).min(self.context.reply_bytes_max / 4 + 1);
-        self.for_range(range, rank < 0, |index, element, _, progress| {
-            if text(element) == value {
-                progress.tally += 1;
-                if progress.tally as u64 >= rank.unsigned_abs() {
-                    progress.indexes.push(index);
+        self.for_range(
+            range,
+            rank < 0,
+            Reading::OfLength(value.len()),
+            |index, element, _, progress| {
+                if has_text(element, value) {
+                    progress.tally += 1;
+                    if progress.tally as u64 >= rank.unsigned_abs() {
+                        progress.indexes.push(index);
+                    }
                 }
-            }
-            progress.indexes.len() < enough
-        })?;
+                progress.indexes.len() < enough
+            },
+        )?;
         let found = &self.progress.indexes;
         match (wanted, found.first()) {
             (None, None) => self.reply.null(),

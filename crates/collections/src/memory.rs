@@ -5,6 +5,9 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BlockId(pub u32);
 
+/// The least that [`Memory::beginning`] returns of a longer block.
+pub(crate) const BEGINNING_BYTES: usize = 16 << 10;
+
 /// A block allocator. Blocks do not move during an operation.
 pub trait Memory {
     /// Allocates a block of at least `bytes` bytes. Returns `None` when out of memory.

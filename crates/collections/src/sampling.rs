@@ -8,6 +8,7 @@ use crate::command_context::{
 use crate::layout::{is_live, member, score, string, value};
 use crate::memory::Memory;
 use crate::scores::written;
+use crate::sequence::Reading;
 use crate::{Collection, CollectionContext};
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
@@ -79,7 +80,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             self.progress.indexes.sort_unstable_by(|one, other| other.cmp(one));
         }
         let most = self.context.reply_bytes_max;
-        self.for_range(0..self.collection.count(), false, |_, element, reply, progress| {
+        let reading = reading_of(self.collection.value_type, with_more);
+        self.for_range(0..self.collection.count(), false, reading, |_, element, reply, progress| {
             if is_live(element, now) {
                 let live = progress.tally;
                 while reply.0.len() <= most && progress.indexes.pop_if(|it| *it == live).is_some() {
@@ -123,10 +125,15 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// Replies with an element and, if `with_more` is set, its value or score.
     pub(crate) fn reply_at(&mut self, index: usize, with_more: bool) {
         let (reply, value_type) = (&mut self.reply, self.collection.value_type);
-        self.collection.elements.visit(index, self.memory, |element| {
-            visit(reply, value_type, element, with_more);
-            false
-        });
+        self.collection.elements.visit_for(
+            reading_of(value_type, with_more),
+            index,
+            self.memory,
+            |element| {
+                visit(reply, value_type, element, with_more);
+                false
+            },
+        );
     }
 
     /// HSCAN, SSCAN, ZSCAN.
@@ -183,7 +190,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             0
         } else {
             let elements = if is_ranking { &collection.scores } else { &collection.elements };
-            elements.scan(cursor, step, *memory, |element| {
+            elements.scan(reading_of(value_type, with_more), cursor, step, *memory, |element| {
                 if value_type == ValueType::Hash && !is_live(element, *now) {
                     return;
                 }
@@ -212,6 +219,11 @@ fn is_scanned_whole(set: &Collection, context: &CollectionContext, bytes_max: us
     !set.has_name_index()
         || ranked.count() <= context.thresholds.zset_entries as usize
             && ranked.bytes() <= bytes_max.min(ranked.count() * SHORT_RANKED_BYTES)
+}
+
+/// What is read of an element that is shown with or without its value.
+fn reading_of(value_type: ValueType, with_more: bool) -> Reading {
+    if value_type == ValueType::Hash && !with_more { Reading::Heads } else { Reading::Whole }
 }
 
 fn visit(reply: &mut DataWriter<'_>, value_type: ValueType, element: &[u8], with_more: bool) {

@@ -40,14 +40,20 @@ pub fn written(score: f64) -> String {
     format!("{sign}{first}{point}{rest}e{direction}{}", exponent.abs())
 }
 
-/// Replies with a score. Most scores are integers, which need no allocation.
+/// Passes a score to `write` as it is [`written`]. Most scores are integers, which need no allocation.
+#[inline]
+pub fn write(score: f64, write: impl FnOnce(&str)) {
+    if score != 0.0 && score.abs() <= WHOLE_MAX && score == (score as i64) as f64 {
+        write(itoa::Buffer::new().format(score as i64));
+    } else {
+        write(&written(score));
+    }
+}
+
+/// Replies with a score.
 #[inline]
 pub(crate) fn reply_score(reply: &mut DataWriter<'_>, score: f64) {
-    if score != 0.0 && score.abs() <= WHOLE_MAX && score == (score as i64) as f64 {
-        reply.double(itoa::Buffer::new().format(score as i64));
-    } else {
-        reply.double(&written(score));
-    }
+    write(score, |text| reply.double(text));
 }
 
 /// Parses a score. Returns `None` if the text is not a number.

@@ -12,13 +12,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{Block, Blocks, Place};
 use crate::layout::{COUNT_BYTES, Layout, deadline, listed_before, score, text};
-use crate::memory::{Memory, NoMemory};
+use crate::memory::{BEGINNING_BYTES, Memory, NoMemory};
 use fixed_width::Even;
 
 mod capacity;
 pub(crate) mod fixed_width;
 mod insertion_order;
 mod integers;
+mod long_elements;
 pub(crate) mod narrow_scores;
 mod sharing;
 #[cfg(test)]
@@ -27,6 +28,7 @@ mod text_search;
 
 pub(crate) use insertion_order::Growth;
 pub(crate) use integers::{are_integers, visit_integers};
+pub(crate) use long_elements::Reading;
 
 /// Size of a normal block: 2 KiB with the allocator's overhead.
 pub(crate) const BLOCK_BYTES: usize = 2032;
@@ -66,7 +68,7 @@ pub(crate) struct Sequence {
     pub(crate) is_timed: bool,
     /// Whether the packed form may be sent to another node.
     pub(crate) is_replicated: bool,
-    /// No score in the blocks is higher. Known once an element has been appended, so that scores which
+    /// No score is higher. Known once an element has been appended, so that scores which
     /// keep growing, such as times, need no search.
     score_max: Option<f64>,
     /// Whether the blocks are known to hold only members that allow a [`text_search`].
@@ -123,6 +125,7 @@ impl Sequence {
     /// Replaces the contents with `packed`, in the current layout.
     pub(crate) fn load_packed(&mut self, packed: &[u8]) {
         assert!(self.is_packed(), "blocks have an owner");
+        self.score_max = None;
         self.narrow.clear();
         match Even::of(packed) {
             Some(_) if self.layout == Layout::Ranked => {
@@ -234,6 +237,9 @@ impl Sequence {
         }
         let (place, within) =
             if self.is_packed() { (Place::default(), index) } else { self.blocks.at_index(index) };
+        if within == 0 {
+            return Cursor { place, at: 0 };
+        }
         let bytes = self.elements(place, memory);
         if self.layout == Layout::Listed {
             let count = match self.is_packed() {
@@ -280,10 +286,7 @@ impl Sequence {
     /// The end as [`Sequence::locate`] returns it, if all scores are known to be lower than `score`.
     #[inline]
     pub(crate) fn end_below(&self, score: f64) -> Option<(usize, Cursor)> {
-        (self.score_max? < score && !self.is_packed()).then(|| {
-            let end = self.end();
-            (self.blocks.get(end.place).count as usize, end)
-        })
+        (self.score_max? < score).then(|| (self.count_at_end(true), self.end()))
     }
 
     /// Finds a boundary in the order, and returns the number of elements before it in its block,
@@ -302,6 +305,13 @@ impl Sequence {
             place = self.blocks.last_where(|block| {
                 is_block_before(block.order).unwrap_or_else(|| is_before(memory.bytes(block.id)))
             });
+            let block = self.blocks.get(place);
+            if self.is_long(place)
+                && let Some(is_passed) = is_block_before(block.order)
+            {
+                let at = if is_passed { block.bytes as usize } else { 0 };
+                return (is_passed.into(), Cursor { place, at });
+            }
         }
         let bytes = self.elements(place, memory);
         memory.prefetch(bytes);
@@ -311,9 +321,11 @@ impl Sequence {
 
     /// Returns the index of the first element of a sorted list for which `is_before` is false, and
     /// that element if it is in the same block as its predecessor. The first element always counts as
-    /// before. `is_before` may get only the beginning of a long element.
+    /// before. `is_before` may get only the beginning of a long element. The search begins at the start of a
+    /// block, or at its end if the boundary `is_late` as a rule.
     pub(crate) fn partition_point<'m>(
         &'m self,
+        is_late: bool,
         memory: &'m impl Memory,
         is_before: impl Fn(&[u8]) -> bool,
     ) -> (usize, Option<&'m [u8]>) {
@@ -327,14 +339,24 @@ impl Sequence {
             }
         }
         let (mut rest, mut index) = (self.elements(place, memory), 0);
-        // Skipping an element costs far less than comparing it.
         let mut left = if self.is_packed() {
             self.packed_count
         } else {
             self.blocks.get(place).count as usize
         };
+        if is_late && left > 2 {
+            let last_two = &rest[listed_before(rest, listed_before(rest, rest.len()))..];
+            if is_before(last_two) {
+                rest = last_two;
+                index = left - 2;
+                left = 2;
+            }
+        }
+        // Skipping an element costs far less than comparing it.
+        let mut step = if is_late { left } else { 4 };
         while left > 1 {
-            let half = left / 2;
+            let half = step.min(left / 2);
+            step = step.saturating_mul(2);
             let middle = &rest[self.layout.skip(rest, half)..];
             (rest, index, left) = if is_before(middle) {
                 (middle, index + half, left - half)
@@ -351,6 +373,17 @@ impl Sequence {
         &self,
         index: usize,
         memory: &impl Memory,
+        visit: impl FnMut(&[u8]) -> bool,
+    ) {
+        self.visit_for(Reading::Whole, index, memory, visit);
+    }
+
+    /// Like `visit`, with only as much of a long element as the `reading` needs.
+    pub(crate) fn visit_for(
+        &self,
+        reading: Reading,
+        index: usize,
+        memory: &impl Memory,
         mut visit: impl FnMut(&[u8]) -> bool,
     ) {
         if index >= self.count() {
@@ -362,7 +395,11 @@ impl Sequence {
         }
         let mut place = Some(place);
         while let Some(here) = place {
-            let bytes = self.elements(here, memory);
+            let bytes = match self.abridged(here, reading, memory) {
+                Some(beginning) if !visit(beginning) => return,
+                Some(_) => &[],
+                None => self.elements(here, memory),
+            };
             while at < bytes.len() {
                 let end = at + self.layout.element_bytes(&bytes[at..]);
                 if !visit(&bytes[at..end]) {
@@ -374,9 +411,10 @@ impl Sequence {
         }
     }
 
-    /// Like `visit`, in reverse order.
+    /// Like `visit_for`, in reverse order.
     pub(crate) fn visit_back(
         &self,
+        reading: Reading,
         index: usize,
         memory: &impl Memory,
         mut visit: impl FnMut(&[u8]) -> bool,
@@ -385,9 +423,10 @@ impl Sequence {
             return;
         }
         let Cursor { place, at } = self.seek(index, memory);
+        let is_long = self.is_long(place);
         let (mut place, mut last) = (Some(place), Some(at));
         let mut starts = Vec::new();
-        if self.layout == Layout::Listed {
+        if self.layout == Layout::Listed && !is_long {
             let here = place.expect("it has elements");
             let bytes = self.elements(here, memory);
             let mut at = at;
@@ -404,7 +443,12 @@ impl Sequence {
                 (if self.is_packed() { None } else { self.blocks.previous(here) }, None);
         }
         while let Some(here) = place {
-            let (bytes, mut at) = (self.elements(here, memory), 0);
+            let bytes = match self.abridged(here, reading, memory) {
+                Some(beginning) if !visit(beginning) => return,
+                Some(_) => &[],
+                None => self.elements(here, memory),
+            };
+            let mut at = 0;
             starts.clear();
             while at < bytes.len() && last.is_none_or(|last| at <= last) {
                 starts.push(at);
@@ -427,6 +471,7 @@ impl Sequence {
     /// that exists throughout the scan is visited, whatever is added or removed meanwhile.
     pub(crate) fn scan(
         &self,
+        reading: Reading,
         from: u32,
         (count, bytes_max, seed): (usize, usize, u64),
         memory: &impl Memory,
@@ -446,9 +491,12 @@ impl Sequence {
         loop {
             let next = self.blocks.next(place);
             let end = next.map(|it| (self.blocks.get(it).order >> POSITION_SHIFT) as u32);
-            let (bytes, mut at) = (self.elements(place, memory), 0);
+            let abridged = self.abridged(place, reading, memory);
+            let bytes = abridged.unwrap_or_else(|| self.elements(place, memory));
+            let mut at = 0;
             while at < bytes.len() {
-                let element = &bytes[at..][..self.layout.element_bytes(&bytes[at..])];
+                let element = abridged
+                    .unwrap_or_else(|| &bytes[at..][..self.layout.element_bytes(&bytes[at..])]);
                 let position = (hash(text(element), seed) >> POSITION_SHIFT) as u32;
                 if Some(position) == end {
                     withheld.push(element);
@@ -494,6 +542,7 @@ impl Sequence {
     ) -> Result<(), NoMemory> {
         debug_assert!(!self.layout.is_hashed());
         if self.stays_packed(element.len()) {
+            self.record_score(cursor, element);
             self.splice_packed(cursor.at..cursor.at, element);
             self.packed_count += 1;
             return Ok(());
@@ -504,15 +553,21 @@ impl Sequence {
         while !self.has_capacity(cursor.place, element.len(), memory) {
             cursor = self.make_space(cursor, element.len(), memory)?;
         }
+        self.record_score(cursor, element);
+        self.splice(cursor, 0, element, memory);
+        self.blocks.update(cursor.place, |block| block.count += 1);
+        self.label(cursor.place, memory);
+        Ok(())
+    }
+
+    /// Updates the highest score for an element that is about to be inserted.
+    #[inline]
+    fn record_score(&mut self, cursor: Cursor, element: &[u8]) {
         if self.layout == Layout::Ranked {
             let others =
                 if cursor == self.end() { Some(f64::NEG_INFINITY) } else { self.score_max };
             self.score_max = others.map(|others| others.max(score(element)));
         }
-        self.splice(cursor, 0, element, memory);
-        self.blocks.update(cursor.place, |block| block.count += 1);
-        self.label(cursor.place, memory);
-        Ok(())
     }
 
     /// Adds an element that is found by its hash.
@@ -551,6 +606,9 @@ impl Sequence {
         if let Some(found) = self.find_text(place, name, memory) {
             return found
                 .map(|it| Found { cursor: Cursor { place, at: it.start }, bytes: it.len() });
+        }
+        if self.is_long(place) {
+            return self.find_long(place, name, memory);
         }
         let bytes = self.elements(place, memory);
         if !self.is_packed() {
@@ -594,6 +652,10 @@ impl Sequence {
         if self.has_capacity(cursor.place, more, memory) {
             self.splice(cursor, bytes, element, memory);
             self.label(cursor.place, memory);
+            // The block of a long element would stay as costly to read.
+            if bytes > BEGINNING_BYTES && element.len() < bytes / 2 {
+                self.join(cursor.place, memory);
+            }
             return Ok(());
         }
         let name = text(element);

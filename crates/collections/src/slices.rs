@@ -17,6 +17,7 @@ use crate::memory::Memory;
 use crate::progress::{
     PASSED_BYTES, PAUSED, Pace, Removal, SINGLED_BYTES, SLICE_ELEMENTS, SliceProgress,
 };
+use crate::sequence::Reading;
 use ringlane_types::ValueType;
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
@@ -30,6 +31,8 @@ const RANKS_AT_ONCE: usize = 16;
 const WHOLE_BYTES_MAX: usize = 256 << 10;
 /// Approximate encoding overhead of one element in a reply.
 const FRAME_BYTES: usize = 6;
+/// Few names of fields are longer.
+const NAME_BYTES: usize = 256;
 
 impl<M: Memory> CommandContext<'_, '_, M> {
     /// Whether an earlier slice has checked the arguments and begun the reply.
@@ -126,6 +129,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         &mut self,
         range: Range<usize>,
         is_reversed: bool,
+        reading: Reading,
         mut look: impl FnMut(usize, &[u8], &mut DataWriter<'_>, &mut SliceProgress) -> bool,
     ) -> Outcome {
         self.enter_loop();
@@ -151,8 +155,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             outcome.is_ok()
         };
         match is_reversed {
-            true => collection.elements.visit_back(first, &**memory, each),
-            false => collection.elements.visit(first, &**memory, each),
+            true => collection.elements.visit_back(reading, first, &**memory, each),
+            false => collection.elements.visit_for(reading, first, &**memory, each),
         }
         outcome
     }
@@ -164,7 +168,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         is_reversed: bool,
         visit: impl Fn(&mut DataWriter<'_>, &[u8]),
     ) -> Outcome {
-        self.for_range(range, is_reversed, |_, element, reply, _| {
+        self.for_range(range, is_reversed, Reading::Whole, |_, element, reply, _| {
             visit(reply, element);
             true
         })
@@ -181,14 +185,20 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     ) -> Outcome {
         let elements = &self.collection.elements;
         let (layout, may_be_long) = (elements.layout(), !elements.is_packed());
-        let is_long = may_be_long
-            && range.len() * (elements.bytes() / elements.count().max(1) + FRAME_BYTES)
-                > WHOLE_BYTES_MAX;
+        let average = elements.bytes() / elements.count().max(1);
+        let (reading, average) = match shown {
+            Shown::Field { value: false, .. } => (Reading::Heads, average.min(NAME_BYTES)),
+            _ => (Reading::Whole, average),
+        };
+        let is_long = may_be_long && range.len() * (average + FRAME_BYTES) > WHOLE_BYTES_MAX;
         if is_long && self.context.pace == Pace::IfShort {
             return Err(PAUSED);
         }
         if !is_long || !self.context.sends_parts {
-            self.reply_range(range.clone(), is_reversed, |reply, it| shown.write(reply, it))?;
+            self.for_range(range.clone(), is_reversed, reading, |_, element, reply, _| {
+                shown.write(reply, element);
+                true
+            })?;
             if self.reply_fits() || !may_be_long {
                 return Ok(());
             }

@@ -7,12 +7,14 @@ use std::ops::Range;
 
 use crate::Collection;
 use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
-use crate::layout::{SCORE_BYTES, are_equal, member, push_ranked, push_string, score, string};
+use crate::layout::{
+    Layout, SCORE_BYTES, are_equal, member, push_ranked, push_string, score, string,
+};
 use crate::long_reply::{Shown, reply_member};
 use crate::memory::Memory;
 use crate::progress::{Pace, Removal};
 use crate::scores::{read, reply_score};
-use crate::sequence::Found;
+use crate::sequence::{Found, Reading, hash};
 use ranges::{Bound, By, Selection, between};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, KeyCommand};
@@ -25,11 +27,26 @@ const NO_NUMBER: Refusal = "ERR resulting score is not a number (NaN)";
 
 /// The size up to which a set may be searched for a name element by element.
 const UNINDEXED_BYTES_MAX: usize = 16 << 10;
+/// With shorter arguments, searching a new set for each member costs less than [`AddedNames`].
+const FILL_BYTES_MIN: usize = 256;
 
 impl Collection {
     /// Whether a sorted set lists its members by name.
     pub(crate) fn has_name_index(&self) -> bool {
         self.scores.count() > 0
+    }
+}
+
+/// A Bloom filter of the members that a command has added to a new set, so that most need no search.
+#[derive(Default)]
+struct AddedNames([u128; 32]);
+
+impl AddedNames {
+    /// Adds the name with this hash. False if it may have been added before.
+    fn is_surely_new(&mut self, hash: u64) -> bool {
+        let word = &mut self.0[(hash >> 7) as usize % 32];
+        let bit = 1 << (hash % 128);
+        std::mem::replace(word, *word | bit) & bit == 0
     }
 }
 
@@ -175,11 +192,10 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         if set.is_packed() {
             set.spread(self.memory)?;
         }
-        let mut all = Vec::new();
+        let mut all = Vec::with_capacity(set.bytes());
         set.visit(0, self.memory, |element| {
-            let mut named = element[SCORE_BYTES..].to_vec();
-            named.extend_from_slice(&element[..SCORE_BYTES]);
-            all.push(named);
+            all.extend_from_slice(&element[SCORE_BYTES..]);
+            all.extend_from_slice(&element[..SCORE_BYTES]);
             true
         });
         // A packed index would live on the heap, where it has no label for a warm restart.
@@ -187,7 +203,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             scores.spread(self.memory)?;
         }
         let seed = self.context.seed;
-        Ok(all.iter().try_for_each(|named| scores.insert_hashed(named, seed, self.memory))?)
+        Ok(Layout::Scored
+            .elements(&all)
+            .try_for_each(|named| scores.insert_hashed(named, seed, self.memory))?)
     }
 
     /// Removes a member. False if the set lacks it.
@@ -276,9 +294,20 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         self.check_arguments()?;
         let (adds, mut last) = (conditions.adds, Scored::Refused);
+        let fills =
+            self.is_empty() && !conditions.only_present && self.arguments.0.len() > FILL_BYTES_MIN;
+        let mut added = fills.then(AddedNames::default);
         let counted = self.for_arguments(|run| {
             let (score, name) = (run.argument()?, run.argument()?);
-            last = run.put_score(name, read(score).ok_or(NO_FLOAT)?, conditions)?;
+            let score = read(score).ok_or(NO_FLOAT)?;
+            last = if added
+                .as_mut()
+                .is_some_and(|it| it.is_surely_new(hash(name, run.context.seed)))
+            {
+                run.insert_member(name, score).map(|()| Scored::New(score))?
+            } else {
+                run.put_score(name, score, conditions)?
+            };
             Ok(conditions.count(last))
         })?;
         match last {
@@ -406,7 +435,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.context.check_removed(range.len())?;
         if self.context.pace == Pace::IfShort || self.context.is_bounded {
             // Their names are copied and hashed, so they count as searched.
-            self.for_range(range.clone(), false, |_, _, _, _| true)?;
+            self.for_range(range.clone(), false, Reading::Whole, |_, _, _, _| true)?;
         }
         self.reply.integer(range.len() as i64);
         self.remove(Removal::Ranks(range))

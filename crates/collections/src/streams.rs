@@ -16,7 +16,7 @@ use crate::layout::push_listed;
 use crate::memory::Memory;
 use crate::progress::Removal;
 use arrayvec::ArrayVec;
-use entries::{Entry, FieldNames, NAMES_BYTES_MAX, put_compact, split_plain};
+use entries::{Entry, FieldNames, NAMES_BYTES_MAX, put_compact, reply_id, split_plain};
 use ringlane_types::call::Arguments;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::EventOverride;
@@ -32,6 +32,7 @@ mod reports;
 mod rows;
 mod trim;
 
+pub(crate) use floor::LastUses;
 pub use groups::name_missing_group;
 pub(crate) use plain::PlainStream;
 pub use trim::{Kept, Trim};
@@ -89,7 +90,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     fn entries(&self) -> Range<usize> {
         let end = self.collection.count().max(1);
         let has_rows = end > 1 && self.id_at(1) == StreamId(0);
-        if has_rows { self.first_entry_not(|_| false)..end } else { 1..end }
+        let is_row = |element: &[u8]| Entry::of(element).id() == StreamId(0);
+        let rows_end = || self.collection.elements.partition_point(false, self.memory, is_row).0;
+        if has_rows { rows_end()..end } else { 1..end }
     }
 
     /// Returns the index of the first entry for whose id `is_before` is false.
@@ -98,7 +101,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             StreamId(0) => true,
             id => is_before(id),
         };
-        self.collection.elements.partition_point(self.memory, is_before).0
+        self.collection.elements.partition_point(true, self.memory, is_before).0
     }
 
     /// The index of the entry with this id.
@@ -132,8 +135,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Appends an entry after the floor and any others, in the compact form if possible.
-    fn append_entry(&mut self, id: StreamId, words: Arguments<'_>) -> Outcome {
+    /// Appends an entry after the floor and any others, in the compact form if possible. Unless it `is_new`, further
+    /// entries are about to be loaded, which may need any field names.
+    fn append_entry(&mut self, id: StreamId, words: Arguments<'_>, is_new: bool) -> Outcome {
         self.check_length(size_of::<StreamId>() + words.0.len())?;
         let mut content = Vec::with_capacity(words.0.len().min(128));
         // Other nodes get the packed form as it is.
@@ -145,8 +149,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         push_listed(&mut self.element, &content);
         let list = &mut self.collection.elements;
         list.insert(list.end(), &self.element, self.memory)?;
-        if entries::has_own_names(&content) {
-            self.share_field_names(words);
+        match entries::list_of(&content) {
+            Some(list) => self.record_use(list, id),
+            None => self.share_field_names(words, is_new),
         }
         Ok(())
     }
@@ -166,7 +171,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             let (content, loaded) = (run.argument()?, run.progress.tally);
             let outcome = match split_plain(content) {
                 (id, words) if run.is_empty() => run.insert_plain(0, id, words.0),
-                (id, words) => run.append_entry(id, words),
+                (id, words) => run.append_entry(id, words, false),
             };
             if outcome.is_err() {
                 let list = &mut run.collection.elements;
@@ -180,11 +185,11 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// Returns how many entries a trim removes, counting `added` as an appended entry.
     fn excess(&self, trim: &Trim, added: Option<StreamId>) -> usize {
-        let count = self.entries().len() + usize::from(added.is_some());
+        let count = || self.entries().len() + usize::from(added.is_some());
         let excess = match trim.kept {
             None => 0,
-            Some(Kept::Newest(kept)) => count.saturating_sub(kept),
-            Some(Kept::From(first)) if added.is_some_and(|id| id < first) => count,
+            Some(Kept::Newest(kept)) => count().saturating_sub(kept),
+            Some(Kept::From(first)) if added.is_some_and(|id| id < first) => count(),
             Some(Kept::From(first)) => self.first_entry_not(|id| id < first) - self.entries().start,
         };
         excess.min(trim.removed_max())
@@ -204,24 +209,25 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             self.reply.null();
             return Ok(());
         }
-        let (first, excess) = (self.entries().start, self.excess(&trim, Some(id)));
+        let excess = self.excess(&trim, Some(id));
         // No slices: a replica could not defer the entry, for which memory may run out.
         self.context.check_count(self.blocks_of(excess))?;
         if is_new {
             self.add_floor()?;
         }
-        self.append_entry(id, words).inspect_err(|_| {
+        self.append_entry(id, words, true).inspect_err(|_| {
             if is_new {
                 self.collection.elements.remove_range(0, 1, self.memory);
             }
         })?;
         self.has_changed = true;
         if excess > 0 {
+            let first = self.entries().start;
             self.record_removal(&(first..first + excess), StreamId(0))?;
             self.collection.elements.remove_range(first, excess, self.memory);
             self.progress.reported = EventOverride::As(KeyEvent::XAddAndTrim);
         }
-        self.reply.bytes(id.to_string().as_bytes());
+        reply_id(&mut self.reply, id);
         Ok(())
     }
 
@@ -277,7 +283,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// The greatest id so far, for `$` of XREAD.
     pub(crate) fn reply_last_id(&mut self) -> Outcome {
         let id = self.last_id();
-        self.reply.bytes(id.to_string().as_bytes());
+        reply_id(&mut self.reply, id);
         Ok(())
     }
 

@@ -1,17 +1,21 @@
 //! A heap-backed block memory for tests.
 
-use crate::memory::{BlockId, Memory};
+use std::cell::Cell;
+
+use crate::memory::{BEGINNING_BYTES, BlockId, Memory};
 
 /// A heap allocator that can allocate `left` more blocks.
 #[derive(Debug)]
 pub(crate) struct Heap {
     blocks: Vec<Option<Vec<u8>>>,
     pub(crate) left: usize,
+    /// The size of the longest block that has been used whole.
+    pub(crate) longest_used: Cell<usize>,
 }
 
 impl Default for Heap {
     fn default() -> Self {
-        Self { blocks: Vec::new(), left: usize::MAX }
+        Self { blocks: Vec::new(), left: usize::MAX, longest_used: Cell::new(0) }
     }
 }
 
@@ -35,10 +39,21 @@ impl Memory for Heap {
     }
 
     fn bytes(&self, block: BlockId) -> &[u8] {
+        self.longest_used.update(|longest| longest.max(self.capacity(block)));
         self.blocks[block.0 as usize].as_ref().expect("in use")
     }
 
+    fn beginning(&self, block: BlockId) -> &[u8] {
+        let bytes = self.blocks[block.0 as usize].as_ref().expect("in use");
+        &bytes[..bytes.len().min(BEGINNING_BYTES)]
+    }
+
+    fn capacity(&self, block: BlockId) -> usize {
+        self.blocks[block.0 as usize].as_ref().expect("in use").len()
+    }
+
     fn bytes_mut(&mut self, block: BlockId) -> &mut [u8] {
+        self.bytes(block);
         self.blocks[block.0 as usize].as_mut().expect("in use")
     }
 }

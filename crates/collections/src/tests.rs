@@ -8,6 +8,7 @@ use ringlane_types::call::Arguments;
 mod compactness;
 mod groups;
 mod insertion_order;
+mod long_elements;
 mod polygons;
 
 /// A collection with memory of its own.

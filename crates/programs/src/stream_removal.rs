@@ -36,7 +36,9 @@ impl Stream {
 
     /// Lists the groups of the stream, which must exist.
     fn list_groups(&mut self, requester: &mut Requester) -> Step {
-        let groups = deliver(requester, (&self.key, KeyCommand::XInfoGroups), |_| {})?;
+        // An older node ignores the argument, and describes every group in full.
+        let write = |words: &mut Words<'_>| _ = words.push("REFERENCES");
+        let groups = deliver(requester, (&self.key, KeyCommand::XInfoGroups), write)?;
         let mut items = EncodedResp(&groups).filter(|it| !matches!(it, DataItem::Map(_))).skip(1);
         let mut name = &b""[..];
         while let Some((field, value)) = items.next().zip(items.next()) {

@@ -197,7 +197,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         self.list_each(|run| {
             let field = run.argument()?;
-            let found = run.live_field(field).map(deadline);
+            let found = run.live_head(field).map(deadline);
             let outcome = found.map_or(Ok(MISSING), |deadline| one(run, field, deadline))?;
             run.reply.integer(outcome);
             Ok(())

@@ -70,7 +70,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// Removes a field whose new deadline has passed.
     fn expire_field_now(&mut self, field: &[u8]) {
-        if self.live_field(field).is_some() && self.remove_field(field) {
+        if self.live_head(field).is_some() && self.remove_field(field) {
             self.progress.reported = EventOverride::As(KeyEvent::HExpired);
         }
     }
@@ -83,7 +83,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             let differing = run.for_arguments(|run| {
                 let field = run.argument()?;
                 let _ = run.argument()?;
-                Ok(options.fields_exist.is_some_and(|it| it != run.live_field(field).is_some()))
+                Ok(options.fields_exist.is_some_and(|it| it != run.live_head(field).is_some()))
             })?;
             run.reply.integer(0);
             Ok(differing == 0 && options.key_exists != Some(run.is_empty()))
@@ -92,7 +92,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             run.for_arguments(|run| {
                 let field = run.argument()?;
                 let value = run.argument()?;
-                let kept = || run.live_field(field).and_then(deadline);
+                let kept = || run.live_head(field).and_then(deadline);
                 match if options.has_ttl_keyword { kept() } else { options.deadline } {
                     Some(at) if at <= run.now.as_millis() => run.expire_field_now(field),
                     until => {
@@ -117,7 +117,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let change = |run: &mut Self| {
             let field = { run.arguments }.next().ok_or(SYNTAX)?;
             run.field()?;
-            let Some(old) = run.live_field(field).map(deadline) else { return Ok(()) };
+            let Some(old) = run.live_head(field).map(deadline) else { return Ok(()) };
             match options.deadline {
                 _ if function == KeyCommand::HGetDel => _ = run.remove_field(field),
                 Some(at) if at <= run.now.as_millis() => run.expire_field_now(field),

@@ -90,6 +90,9 @@ impl Sequence {
         if widens(&block, more) {
             return self.widen(place, self.capacity_for(used + more), memory);
         }
+        if self.is_long(place) && self.adds_beside_long(place, new, more, seed, memory)? {
+            return Ok(());
+        }
         let elements = self.hashes_of(place, seed, memory);
         if self.share_hashed((place, &elements), more, memory) {
             return Ok(());

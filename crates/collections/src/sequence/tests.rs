@@ -10,7 +10,7 @@ fn listed(sequence: &Sequence, memory: &Heap) -> Vec<Vec<u8>> {
         true
     });
     let mut back = Vec::new();
-    sequence.visit_back(sequence.count().saturating_sub(1), memory, |element| {
+    sequence.visit_back(Reading::Whole, sequence.count().saturating_sub(1), memory, |element| {
         back.insert(0, text(element).to_vec());
         true
     });

@@ -9,12 +9,10 @@ use memchr::arch::all::packedpair::Pair;
 
 use super::Sequence;
 use crate::blocks::Place;
-use crate::memory::Memory;
+use crate::memory::{BEGINNING_BYTES, Memory};
 
 /// The lowest byte that is no control character.
 const TEXT: u8 = b' ';
-/// [`Memory::beginning`] returns a block of this size whole.
-const SEARCHED_BYTES_MAX: usize = 16 << 10;
 
 /// Whether a stored member has a control character only as its first byte.
 pub(super) fn is_text(element: &[u8]) -> bool {
@@ -33,7 +31,7 @@ impl Sequence {
         (self.is_text && !self.is_packed() && (1..TEXT.into()).contains(&name.len()))
             .then_some(())?;
         let block = self.blocks.get(place);
-        let bytes = Some(block.bytes as usize).filter(|it| *it <= SEARCHED_BYTES_MAX)?;
+        let bytes = Some(block.bytes as usize).filter(|it| *it <= BEGINNING_BYTES)?;
         let mut stored = [name.len() as u8; TEXT as usize];
         stored[1..=name.len()].copy_from_slice(name);
         let found = search(&memory.beginning(block.id)[..bytes], &stored[..=name.len()])?;

@@ -8,6 +8,7 @@ use crate::limits::LONG_REPLY;
 use crate::memory::Memory;
 use crate::progress::PAUSED;
 use crate::scores::written;
+use crate::sequence::Reading;
 use area::Area;
 use grid::Point;
 use query::{Centre, Query, point, unit};
@@ -140,7 +141,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let ranks = rank(from)..rank(to);
         let budget = self.time_left;
         let mut spent = 0;
-        self.for_range(ranks.clone(), false, |rank, element, _, progress| {
+        self.for_range(ranks.clone(), false, Reading::Whole, |rank, element, _, progress| {
             let point = Point::of_score(score(element));
             let cost = area.cost(point);
             let matches = &mut progress.matches;

@@ -70,7 +70,9 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         let times = self.values(Kind::Consumer.of(group).named(consumer));
         let times = times.map(|mut it| (number_of(it.next()), number_of(it.next())));
         let (is_new, (seen, active)) = (times.is_none(), times.unwrap_or((0, -1)));
-        let (mut rows, mut losers, delivered) = (Vec::new(), Vec::new(), delivered.to_string());
+        let (mut rows, mut losers) = (Vec::new(), Vec::new());
+        let [mut time_digits, mut count_digits] = [itoa::Buffer::new(); 2];
+        let delivered = time_digits.format(delivered);
         let precision = if self.context.is_bounded { SEEN_MILLIS.1 } else { SEEN_MILLIS.0 };
         if handover.is_active {
             rows.push(consumer_row((group, consumer), millis, millis));
@@ -80,7 +82,9 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
         rows.extend(handover.position.map(|position| group_row(group, position)));
         let owned = Kind::Owned.of(group);
         for &(id, deliveries) in &handover.entries {
-            let Some(deliveries) = deliveries.map(|count| count.to_string()) else { continue };
+            let Some(deliveries) = deliveries.map(|count| count_digits.format(count)) else {
+                continue;
+            };
             let before = self.pending(group, id).map(|old| old.consumer);
             if before.as_deref() != Some(consumer) {
                 rows.push(owned.named(consumer).at(id).with(&[]));

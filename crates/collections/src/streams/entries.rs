@@ -11,6 +11,7 @@
 //! A compact entry has only its values if the floor lists its field names. Its numbers are LEB128. Each
 //! string is twice its length followed by its bytes, or twice its value plus one for a whole number.
 
+use arrayvec::ArrayString;
 use ringlane_types::call::{Arguments, integer};
 use ringlane_types::data::DataWriter;
 use ringlane_types::values::stream_id::StreamId;
@@ -22,7 +23,7 @@ const OWN_NAMES: u8 = 128;
 /// Longest entry that is compacted. A search may see only the beginning of a much longer one.
 const COMPACT_BYTES_MAX: usize = 4 << 10;
 /// Maximum lists of field names that a stream shares, and the bytes of one and of all.
-const NAME_LISTS_MAX: usize = 8;
+pub(super) const NAME_LISTS_MAX: usize = 8;
 const NAME_LIST_BYTES_MAX: usize = 512;
 pub(super) const NAMES_BYTES_MAX: usize = NAME_LISTS_MAX * NAME_LIST_BYTES_MAX;
 
@@ -44,14 +45,21 @@ impl<'n> FieldNames<'n> {
         self.lists().position(|names| names.eq(words.step_by(2)))
     }
 
-    /// Returns these lists and that of the entry `words`; `None` if it is known or does not fit.
-    pub(super) fn with(self, words: Arguments<'_>) -> Option<Vec<u8>> {
+    /// Returns these lists and that of the entry `words`, which is appended or else replaces the `unused` one. `None`
+    /// if it is known or does not fit.
+    pub(super) fn with(self, words: Arguments<'_>, unused: Option<usize>) -> Option<Vec<u8>> {
         let is_wanted = words.0.len() <= COMPACT_BYTES_MAX && self.position(words).is_none();
-        (is_wanted && !self.are_full()).then_some(())?;
-        let (mut names, mut all) = (Vec::new(), self.0.to_vec());
+        (is_wanted && (unused.is_some() || !self.are_full())).then_some(())?;
+        let mut names = Vec::new();
         words.step_by(2).for_each(|name| Arguments::push(&mut names, name));
+        let mut rest = Arguments(self.0);
+        rest.by_ref().take(unused.unwrap_or(NAME_LISTS_MAX)).for_each(drop);
+        let mut all = self.0[..self.0.len() - rest.0.len()].to_vec();
+        let kept_bytes = all.len();
         Arguments::push(&mut all, &names);
-        (all.len() - self.0.len() <= NAME_LIST_BYTES_MAX).then_some(all)
+        (all.len() - kept_bytes <= NAME_LIST_BYTES_MAX).then_some(())?;
+        rest.skip(1).for_each(|list| Arguments::push(&mut all, list));
+        (all.len() <= NAMES_BYTES_MAX).then_some(all)
     }
 }
 
@@ -78,17 +86,22 @@ impl<'e> Entry<'e> {
     /// Decodes an element, or its beginning.
     #[inline]
     pub(super) fn of(element: &'e [u8]) -> Self {
+        if let Some((id, words)) = Self::plain(element) {
+            return Self::Plain(id, words);
+        }
+        let (last, mut strings) = content(element).split_last().expect("it is compact");
+        let millis = take_number(&mut strings).unwrap_or(0);
+        let sequence = take_number(&mut strings).unwrap_or(0);
+        let names = last.checked_sub(OWN_NAMES + 1).map(usize::from);
+        Self::Compact { id: StreamId::new(millis, sequence), strings, names }
+    }
+
+    /// Decodes an element, or its beginning, unless it is compact.
+    #[inline]
+    pub(super) fn plain(element: &'e [u8]) -> Option<(StreamId, Arguments<'e>)> {
         match content(element) {
-            [strings @ .., last @ OWN_NAMES..=u8::MAX] if strings.len() < COMPACT_BYTES_MAX => {
-                let mut strings = strings;
-                let [millis, sequence] = [(); 2].map(|()| take_number(&mut strings).unwrap_or(0));
-                let names = last.checked_sub(OWN_NAMES + 1).map(usize::from);
-                Self::Compact { id: StreamId::new(millis, sequence), strings, names }
-            }
-            content => {
-                let (id, words) = split_plain(content);
-                Self::Plain(id, words)
-            }
+            [strings @ .., OWN_NAMES..=u8::MAX] if strings.len() < COMPACT_BYTES_MAX => None,
+            content => Some(split_plain(content)),
         }
     }
 
@@ -121,7 +134,7 @@ impl<'e> Entry<'e> {
         let mut count = 0;
         self.visit(names, |_| count += 1);
         reply.list(2);
-        reply.bytes(self.id().to_string().as_bytes());
+        reply_id(reply, self.id());
         reply.list(count);
         self.visit(names, |word| reply.bytes(word));
     }
@@ -131,6 +144,15 @@ impl<'e> Entry<'e> {
         to.extend_from_slice(&self.id().0.to_be_bytes());
         self.visit(names, |word| Arguments::push(to, word));
     }
+}
+
+/// Writes an id as text.
+pub(super) fn reply_id(reply: &mut DataWriter<'_>, id: StreamId) {
+    let mut text = ArrayString::<41>::new();
+    text.push_str(itoa::Buffer::new().format(id.millis()));
+    text.push('-');
+    text.push_str(itoa::Buffer::new().format(id.0 as u64));
+    reply.bytes(text.as_bytes());
 }
 
 /// Appends the content of a compact entry. Returns false, and appends nothing, unless `words` are a few
@@ -167,9 +189,9 @@ pub(super) fn put_compact(
     true
 }
 
-/// Whether the content of a compact entry includes its field names.
-pub(super) fn has_own_names(content: &[u8]) -> bool {
-    content.last() == Some(&OWN_NAMES)
+/// The list of field names that the content of a compact entry uses; `None` if it includes its own.
+pub(super) fn list_of(content: &[u8]) -> Option<usize> {
+    content.last()?.checked_sub(OWN_NAMES + 1).map(usize::from)
 }
 
 fn put_number(mut number: u64, to: &mut Vec<u8>) {
@@ -213,7 +235,7 @@ mod tests {
             let mut words = Vec::new();
             pairs.iter().flat_map(|(name, value)| [name, value])
                 .for_each(|word| Arguments::push(&mut words, word.as_bytes()));
-            let names = FieldNames::default().with(Arguments(&words)).filter(|_| are_names_known);
+            let names = FieldNames::default().with(Arguments(&words), None).filter(|_| are_names_known);
             let names = FieldNames(names.as_deref().unwrap_or_default());
             let (mut content, mut element, mut plain) = (Vec::new(), Vec::new(), Vec::new());
             prop_assert!(put_compact(StreamId(id), Arguments(&words), names, &mut content));

@@ -11,12 +11,20 @@
 
 use std::ops::Range;
 
-use super::entries::{FieldNames, NAMES_BYTES_MAX, content, split_plain};
+use super::entries::{Entry, FieldNames, NAME_LISTS_MAX, NAMES_BYTES_MAX, content, split_plain};
 use super::parse_id;
 use crate::command_context::{CommandContext, Outcome, SYNTAX};
 use crate::memory::Memory;
+use crate::sequence::Reading;
 use ringlane_types::call::Arguments;
 use ringlane_types::values::stream_id::StreamId;
+
+/// The entries of a longer stream are not searched for the field names that they use.
+const SEARCHED_ENTRIES_MAX: usize = 256;
+
+/// For each list of field names, an id after which no entry uses it. A stream has these once it is short of lists.
+#[derive(Clone, Debug)]
+pub(crate) struct LastUses([StreamId; NAME_LISTS_MAX]);
 
 /// The content of the floor.
 #[derive(Clone, Copy, Default)]
@@ -128,13 +136,51 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Ok(())
     }
 
-    /// Lets later entries share the field names of the entry `words`, if there is space for them.
-    pub(super) fn share_field_names(&mut self, words: Arguments<'_>) {
-        if let Some(names) = self.field_names().with(words) {
+    /// Lets later entries share the field names of the entry `words`, if there is space for them. If it
+    /// `may_forget`, names that no entry uses give way.
+    pub(super) fn share_field_names(&mut self, words: Arguments<'_>, may_forget: bool) {
+        let is_short_of_lists = may_forget && self.field_names().are_full();
+        let unused = is_short_of_lists.then(|| self.unused_names()).flatten();
+        if let Some(names) = self.field_names().with(words, unused) {
             let floor = self.floor();
             // Without memory, later entries keep their own names.
             let _ = self.replace_floor(floor.id, &floor.words(FieldNames(&names)));
+            unused.into_iter().for_each(|list| self.record_use(list, self.last_id()));
         }
+    }
+
+    /// Records that the entry `id` uses a list of field names.
+    #[inline]
+    pub(super) fn record_use(&mut self, list: usize, id: StreamId) {
+        if let Some(LastUses(ids)) = self.collection.last_uses.as_deref_mut() {
+            ids[list] = ids[list].max(id);
+        }
+    }
+
+    /// Finds a list of field names that no entry uses. The stream must have an entry.
+    fn unused_names(&mut self) -> Option<usize> {
+        let entries = self.entries();
+        if self.collection.last_uses.is_none() {
+            let is_short = entries.len() <= SEARCHED_ENTRIES_MAX;
+            let mut ids = [if is_short { StreamId(0) } else { self.last_id() }; NAME_LISTS_MAX];
+            let first = if is_short { entries.start } else { entries.end };
+            self.collection.elements.visit_for(
+                Reading::OfLength(0),
+                first,
+                self.memory,
+                |element| {
+                    if let Entry::Compact { id, names: Some(list @ ..NAME_LISTS_MAX), .. } =
+                        Entry::of(element)
+                    {
+                        ids[list] = id;
+                    }
+                    true
+                },
+            );
+            self.collection.last_uses = Some(Box::new(LastUses(ids)));
+        }
+        let oldest = self.id_at(entries.clone().next()?);
+        self.collection.last_uses.as_ref()?.0.iter().position(|last| *last < oldest)
     }
 
     /// The greatest id that the stream has had.

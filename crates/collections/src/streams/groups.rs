@@ -31,7 +31,10 @@ pub(super) struct Position {
 
 /// The row of a group at this position.
 pub(super) fn group_row(group: &[u8], Position { last, read }: Position) -> NewRow<'_> {
-    Kind::Group.of(group).with(&[&last.0.to_be_bytes(), read.unwrap_or(-1).to_string().as_bytes()])
+    let mut digits = itoa::Buffer::new();
+    Kind::Group
+        .of(group)
+        .with(&[&last.0.to_be_bytes(), digits.format(read.unwrap_or(-1)).as_bytes()])
 }
 
 /// Replaces the NOGROUP error in `reply`, if there is one, with Redis' text, which names the `key`
@@ -63,8 +66,9 @@ pub(super) fn consumer_row<'k>(
     seen: i64,
     active: i64,
 ) -> NewRow<'k> {
-    let times = [seen, active].map(|time| time.to_string());
-    Kind::Consumer.of(group).named(consumer).with(&times.each_ref().map(String::as_bytes))
+    let [mut first, mut second] = [itoa::Buffer::new(); 2];
+    let times = [first.format(seen).as_bytes(), second.format(active).as_bytes()];
+    Kind::Consumer.of(group).named(consumer).with(&times)
 }
 
 impl<'b, M: Memory> CommandContext<'_, 'b, M> {
@@ -96,7 +100,8 @@ impl<'b, M: Memory> CommandContext<'_, 'b, M> {
             XPending => self.report_pending(millis),
             _ if self.is_empty() => Err("ERR no such key"),
             XInfoStream => self.describe_stream(),
-            XInfoGroups => self.describe_groups(),
+            XInfoGroups if self.arguments.0.is_empty() => self.describe_groups(),
+            XInfoGroups => self.describe_references(),
             _ => self.describe_consumers(millis),
         }
     }

@@ -6,9 +6,10 @@ use std::ops::Range;
 
 use super::groups::Position;
 use super::parse_bound;
-use super::rows::{Kind, number_of};
+use super::rows::{Kind, id_of, number_of, row};
 use crate::command_context::{CommandContext, NOT_AN_INTEGER, Outcome, SYNTAX};
 use crate::memory::Memory;
+use crate::sequence::Reading;
 use ringlane_types::call::integer;
 use ringlane_types::values::stream_id::StreamId;
 
@@ -16,6 +17,9 @@ use ringlane_types::values::stream_id::StreamId;
 fn some(range: Range<usize>, most: usize) -> Range<usize> {
     range.start..range.start + range.len().min(most)
 }
+
+/// Rows that are read in sequence for about the cost of a few searches.
+const ROWS_AT_ONCE: usize = 64;
 
 impl<M: Memory> CommandContext<'_, '_, M> {
     fn write_number(&mut self, field: &str, number: i64) {
@@ -125,6 +129,52 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             run.write_number("pending", run.rows_of_kind(Kind::Pending, group).len() as i64);
             run.write_position(group);
             run.rows_of_group(group).end
+        })?;
+        self.reply_before(|reply| reply.list(count));
+        Ok(())
+    }
+
+    /// XINFO GROUPS with a further argument, for the commands that remove entries with regard to groups. It has
+    /// only what those need: which groups have pending entries, and some last ids, among them the lowest.
+    pub(super) fn describe_references(&mut self) -> Outcome {
+        let count = self.walk_rows(1..self.entries().start, |run, first| {
+            let mut lowest: Option<StreamId> = None;
+            let mut next = first;
+            run.collection.elements.visit_for(Reading::OfLength(0), first, run.memory, |element| {
+                match row(element) {
+                    Some((key, mut values)) if key.is(Kind::Group) => {
+                        let last = id_of(values.next());
+                        lowest = Some(lowest.map_or(last, |lowest| lowest.min(last)));
+                    }
+                    Some((key, _)) if key.is(Kind::Consumer) => {}
+                    _ => return false,
+                }
+                next += 1;
+                next < first + ROWS_AT_ONCE
+            });
+            if let Some(lowest) = lowest {
+                run.progress.tally += 1;
+                run.reply.map(1);
+                run.write_text("last-delivered-id", lowest.to_string());
+            }
+            if next == run.collection.count() {
+                return next;
+            }
+            let key = run.row_at(next).0;
+            let group = &key.group.to_vec();
+            if key.is(Kind::Owned) || key.is(Kind::Pending) {
+                run.progress.tally += 1;
+                run.reply.map(2);
+                run.write_text("name", group);
+                run.write_number("pending", 1);
+                return run.rows_of_group(group).end;
+            }
+            // One group may have many consumers.
+            if lowest.is_none() {
+                next.max(run.rows_of_kind(Kind::Consumer, group).end)
+            } else {
+                next
+            }
         })?;
         self.reply_before(|reply| reply.list(count));
         Ok(())

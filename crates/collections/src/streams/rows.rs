@@ -28,6 +28,9 @@ pub(super) const ROW_ELEMENTS: usize = 4;
 /// Maximum group or consumer name: each pending entry stores both twice. Forged rows may exceed it.
 pub(super) const NAME_BYTES_MAX: usize = 4096;
 
+/// Few rows are longer.
+const ROW_BYTES: usize = 192;
+
 /// What a row is about.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
@@ -54,6 +57,10 @@ impl Kind {
 }
 
 impl<'k> RowKey<'k> {
+    pub(super) fn is(self, kind: Kind) -> bool {
+        self.kind == kind as u8
+    }
+
     pub(super) fn named(self, name: &'k [u8]) -> Self {
         Self { name, ..self }
     }
@@ -64,7 +71,8 @@ impl<'k> RowKey<'k> {
 
     /// The row of this key that has these values.
     pub(super) fn with(self, values: &[&[u8]]) -> NewRow<'k> {
-        let (mut words, id) = (Vec::new(), self.id.0.to_be_bytes());
+        let mut words = Vec::with_capacity(ROW_BYTES);
+        let id = self.id.0.to_be_bytes();
         for word in [self.group, &[self.kind], self.name, &id].iter().chain(values) {
             Arguments::push(&mut words, word);
         }
@@ -95,8 +103,8 @@ pub(super) fn number_of(word: Option<&[u8]>) -> i64 {
 }
 
 /// The key and values of an element, or of its beginning, unless it is an entry.
-fn row(element: &[u8]) -> Option<(RowKey<'_>, Arguments<'_>)> {
-    let Entry::Plain(StreamId(0), mut words) = Entry::of(element) else { return None };
+pub(super) fn row(element: &[u8]) -> Option<(RowKey<'_>, Arguments<'_>)> {
+    let (StreamId(0), mut words) = Entry::plain(element)? else { return None };
     let (group, kind, name) = (words.next()?, *words.next()?.first()?, words.next()?);
     (group.len().max(name.len()) <= NAME_BYTES_MAX).then_some(())?;
     Some((RowKey { group, kind, name, id: id_of(words.next()) }, words))
@@ -111,7 +119,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     /// that element if it is at hand.
     fn first_row_not(&self, is_before: impl Fn(RowKey<'_>) -> bool) -> (usize, Option<&[u8]>) {
         let is_before = |element: &[u8]| row(element).is_some_and(|(key, _)| is_before(key));
-        self.collection.elements.partition_point(self.memory, is_before)
+        self.collection.elements.partition_point(false, self.memory, is_before)
     }
 
     /// The consecutive rows from `first` on whose keys satisfy `holds`.
@@ -125,7 +133,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     }
 
     pub(super) fn rows_of_kind(&self, kind: Kind, group: &[u8]) -> Range<usize> {
-        self.rows_from(kind.of(group), |key| key.group == group && key.kind == kind as u8)
+        self.rows_from(kind.of(group), |key| key.group == group && key.is(kind))
     }
 
     /// The rows from `first` on that differ from it only in their ids, up to `last`.
@@ -231,8 +239,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// Prepends the output of `write` to the reply.
     pub(super) fn reply_before(&mut self, write: impl FnOnce(&mut DataWriter<'_>)) {
-        let mut head = Vec::new();
-        write(&mut DataWriter(&mut head));
-        self.reply.0.splice(..0, head);
+        let rest = self.reply.0.len();
+        write(&mut self.reply);
+        self.reply.0.rotate_left(rest);
     }
 }

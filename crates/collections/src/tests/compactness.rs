@@ -114,3 +114,41 @@ fn a_stream_is_loaded_with_the_field_names_that_it_has_shared() {
         assert!(copy.collection.bytes() <= stream.collection.bytes() + 110);
     }
 }
+
+/// Adds an entry of the kind with this field name to a stream of at most `length` entries.
+fn add_kind(stream: &mut Bench, name: &str, number: usize, length: usize) {
+    stream.ask(XAdd, &format!("1 MAXLEN {length} * {name} {number}"));
+}
+
+#[test]
+fn a_stream_forgets_the_field_names_that_no_entry_uses() {
+    let name = "customer_identifier_of_the_order";
+    for length in [20, 1000] {
+        let [mut old, mut new] = [(); 2].map(|()| Bench::new(ValueType::Stream));
+        (0..800).for_each(|it| add_kind(&mut old, &format!("version{}", it / 100), it, length));
+        for stream in [&mut old, &mut new] {
+            (0..3 * length).for_each(|it| add_kind(stream, name, it, length));
+        }
+        assert!(old.collection.bytes() < new.collection.bytes() + 200 + length, "{length}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn entries_keep_their_field_names_while_others_are_forgotten(
+        runs in prop::collection::vec((0..12u8, 1..60usize), 10..40),
+        length in prop_oneof![1..30usize, 250..400usize],
+    ) {
+        let mut stream = Bench::new(ValueType::Stream);
+        let kinds = runs.iter().flat_map(|&(kind, count)| std::iter::repeat_n(kind, count));
+        let names = Vec::from_iter(kinds.map(|kind| format!("field{}", "x".repeat(kind.into()))));
+        for (number, name) in names.iter().enumerate() {
+            add_kind(&mut stream, name, number, length);
+            if number % 16 == 0 {
+                let all = stream.ask(XRange, "- +");
+                let found = all.split(' ').filter(|word| word.starts_with("field"));
+                prop_assert!(found.eq(&names[(number + 1).saturating_sub(length)..=number]));
+            }
+        }
+    }
+}

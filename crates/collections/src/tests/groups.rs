@@ -121,3 +121,25 @@ fn the_number_of_groups_follows_creation_and_destruction() {
     assert_groups(XGroupDestroy, "3 group", 398);
     assert_groups(XGroupCreate, "4 group 0", 399);
 }
+
+#[test]
+fn the_references_of_many_groups_are_listed_in_brief() {
+    let mut stream = Bench::new(ValueType::Stream);
+    (1..=9).for_each(|it| _ = stream.ask(XAdd, &format!("1 {it}-0 a b")));
+    for number in 0..500 {
+        let last = if number == 321 { 2 } else { 5 };
+        stream.ask(XGroupCreate, &format!("1 g{number:03} {last}"));
+    }
+    (0..200).for_each(|it| _ = stream.ask(XGroupCreateConsumer, &format!("1 g321 c{it}")));
+    for group in ["g000", "g250", "g499"] {
+        stream.ask(XReadGroup, &format!("1 {group} c 3 >"));
+    }
+    let reply = stream.ask(XInfoGroups, "1 REFERENCES");
+    let after = |field| {
+        let words = reply.split(' ');
+        words.clone().zip(words.skip(1)).filter(move |(word, _)| *word == field).map(|it| it.1)
+    };
+    assert!(after("name").eq(["g000", "g250", "g499"]), "{reply}");
+    assert_eq!(after("last-delivered-id").min(), Some("2-0"));
+    assert!(after("last-delivered-id").count() < 20, "{reply}");
+}
