@@ -1,6 +1,7 @@
 //! Accumulates the members of a set operation's result, and encodes them as a reply.
 //!
-//! The members are kept in B-trees, which grow without pauses and need no hash secret.
+//! A few members are listed, and sorted at once. More are kept in B-trees, which grow without pauses and need no
+//! hash secret.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -9,17 +10,21 @@ use std::mem;
 use crate::name::Name;
 use crate::reader::Element;
 use crate::requester::{BATCH, BATCH_BYTES, Requester, Step, Stop};
-use ringlane_collections::{score_order, written_score};
+use ringlane_collections::{score_order, write_score};
 use ringlane_types::data::DataWriter;
 
 /// The overhead of a member in a tree, in bytes.
 const MEMBER_BYTES: usize = 80;
+/// Maximum members that are sorted at once, and the bytes of their names.
+const LISTED_MAX: usize = 512;
+const LISTED_BYTES_MAX: usize = 16 << 10;
 /// The minimum overhead of a member in a reply.
 const REPLIED_BYTES: usize = 6;
 
 /// How the scores of one member in several sets are combined.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Aggregate {
+    #[default]
     Sum,
     Min,
     Max,
@@ -59,6 +64,12 @@ pub(crate) enum Shown {
 /// Members with their scores.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
+    pub(crate) aggregate: Aggregate,
+    /// Whether the result is a sorted set.
+    pub(crate) has_scores: bool,
+    /// The members while they are few. Unless these `are_sorted`, they may repeat.
+    listed: Vec<Element>,
+    are_sorted: bool,
     by_name: BTreeMap<Name, f64>,
     /// The members that have been sorted by score for the reply.
     by_score: BTreeMap<(u64, Name), f64>,
@@ -73,32 +84,79 @@ impl Members {
     }
 
     fn count(&self) -> usize {
-        self.by_name.len() + self.by_score.len()
+        self.listed.len() + self.by_name.len() + self.by_score.len()
     }
 
     /// The memory that the members use, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.name_bytes + MEMBER_BYTES * self.count()
+        self.name_bytes
+            + size_of_val(&self.listed[..])
+            + MEMBER_BYTES * (self.count() - self.listed.len())
     }
 
     /// Stops the step if the members cannot fit in a reply.
     pub(crate) fn check_capacity(&self, requester: &Requester) -> Step {
+        // Listed members may repeat, and are too few to matter before the reply is written.
         let replied = self.name_bytes + REPLIED_BYTES * self.count();
-        requester.hold_reply(replied, self.bytes() - self.name_bytes)
+        if self.listed.is_empty() {
+            requester.hold_reply(replied, self.bytes() - self.name_bytes)
+        } else {
+            Ok(())
+        }
     }
 
-    pub(crate) fn add(&mut self, Element { name, score }: Element, aggregate: Aggregate) {
-        match self.by_name.entry(name) {
-            Entry::Occupied(mut known) => *known.get_mut() = aggregate.of(*known.get(), score),
-            Entry::Vacant(new) => {
-                self.name_bytes += new.key().len();
-                new.insert(score);
+    pub(crate) fn add(&mut self, batch: Vec<Element>) {
+        self.name_bytes += batch.iter().map(|element| element.name.len()).sum::<usize>();
+        self.are_sorted = false;
+        if self.listed.is_empty() {
+            self.listed = batch;
+        } else {
+            self.listed.extend(batch);
+        }
+        if self.by_name.is_empty()
+            && self.listed.len() <= LISTED_MAX
+            && self.name_bytes <= LISTED_BYTES_MAX
+        {
+            return;
+        }
+        for Element { name, score } in mem::take(&mut self.listed) {
+            match self.by_name.entry(name) {
+                Entry::Occupied(mut known) => {
+                    self.name_bytes -= known.key().len();
+                    *known.get_mut() = self.aggregate.of(*known.get(), score);
+                }
+                Entry::Vacant(new) => _ = new.insert(score),
             }
         }
     }
 
-    /// Removes a batch of members: from `by_name`, or from `by_score` once that is empty.
+    /// Combines the listed members of one name in the order of their arrival, and puts all into that of the result.
+    fn sort_listed(&mut self) {
+        if mem::replace(&mut self.are_sorted, true) {
+            return;
+        }
+        self.listed.sort_by(|one, other| one.name.cmp(&other.name));
+        self.listed.dedup_by(|later, first| {
+            let is_repeated = later.name == first.name;
+            if is_repeated {
+                self.name_bytes -= later.name.len();
+                first.score = self.aggregate.of(first.score, later.score);
+            }
+            is_repeated
+        });
+        if self.has_scores {
+            self.listed.sort_by_key(|element| score_order(element.score));
+        }
+    }
+
+    /// Removes a batch of members: from the list, from `by_name`, or from `by_score` once that is empty.
     pub(crate) fn take(&mut self) -> Vec<Element> {
+        if !self.listed.is_empty() {
+            self.sort_listed();
+            let rest = self.listed.split_off(self.listed.len().min(BATCH));
+            self.name_bytes = rest.iter().map(|element| element.name.len()).sum();
+            return mem::replace(&mut self.listed, rest);
+        }
         let (mut batch, before) = (Vec::with_capacity(self.count().min(BATCH)), self.name_bytes);
         let are_ranked = self.by_name.is_empty();
         while batch.len() < BATCH && before - self.name_bytes < BATCH_BYTES {
@@ -116,6 +174,7 @@ impl Members {
     /// Processes one batch for the reply, and stops with the reply once it is complete.
     pub(crate) fn reply(&mut self, requester: &mut Requester, shown: Shown) -> Step {
         if self.reply.is_empty() {
+            self.sort_listed();
             let count = self.count();
             match shown {
                 Shown::Set => DataWriter(&mut self.reply).set(count),
@@ -133,7 +192,7 @@ impl Members {
             } else if shown == Shown::RankedWithScores {
                 reply.list(2);
                 reply.bytes(&name);
-                reply.double(&written_score(score));
+                write_score(score, |text| reply.double(text));
             } else {
                 reply.bytes(&name);
             }

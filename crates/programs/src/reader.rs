@@ -170,7 +170,8 @@ impl Reader {
 
 /// Parses up to `count` elements from a reply, each with its score if it has one.
 pub(crate) fn elements(items: &mut EncodedResp<'_>, count: usize) -> Step<Vec<Element>> {
-    let mut elements: Vec<Element> = Vec::new();
+    // An element of a reply has at least these bytes.
+    let mut elements: Vec<Element> = Vec::with_capacity(count.min(items.0.len() / 6).min(BATCH));
     let mut rest = *items;
     while let Some(item) = rest.next() {
         match item {
@@ -202,7 +203,9 @@ pub(crate) fn scores(
         DataItem::Double(text) => read_score(text),
         _ => None,
     };
-    let scores: Vec<_> = EncodedResp(&reply?.data()?).skip(1).map(score).collect();
+    let data = reply?.data()?;
+    let mut scores = Vec::with_capacity(batch.len());
+    scores.extend(EncodedResp(&data).skip(1).map(score));
     requester.work += batch.len() / 4;
     if scores.len() == batch.len() { Ok(scores) } else { Err(MALFORMED) }
 }

@@ -126,6 +126,8 @@ impl Algebra {
             is_merged: false,
         };
         algebra.read_options(arguments)?;
+        algebra.members.aggregate = algebra.aggregate;
+        algebra.members.has_scores = has_scores;
         Ok(algebra)
     }
 
@@ -226,7 +228,7 @@ impl Algebra {
             return Ok(if count == most { Due::Deliver } else { Due::Read });
         }
         requester.work += batch.len().div_ceil(2);
-        batch.into_iter().for_each(|element| self.members.add(element, self.aggregate));
+        self.members.add(batch);
         if let Use::Replied(_) = self.purpose {
             return self.members.check_capacity(requester).map(|()| Due::Read);
         }

@@ -6,7 +6,7 @@
 
 use crate::reader::{self, Element, Reader, counter};
 use crate::requester::{Requester, Step, Stop};
-use ringlane_collections::written_score;
+use ringlane_collections::write_score;
 use ringlane_types::ValueType;
 use ringlane_types::call::KeyCommand;
 use ringlane_types::key_event::KeyEvent;
@@ -107,7 +107,7 @@ impl Target {
         let reply = requester.call_within(key, function, ReplyLimit::FULL, reported, |words| {
             for Element { name, score } in batch {
                 if function == KeyCommand::ZAdd {
-                    words.push(written_score(*score));
+                    write_score(*score, |text| _ = words.push(text));
                 }
                 words.push(name);
             }
