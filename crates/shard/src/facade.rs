@@ -696,6 +696,19 @@ impl Shard {
         self.versions.scan_records(cursor, count, now, &self.items, visit)
     }
 
+    /// Like [`Shard::scan_records`], for the keys of one database that have a value. Those of other
+    /// databases count towards `count`, but most of them are skipped if this one is small.
+    pub fn scan_keys(
+        &self,
+        database: Database,
+        cursor: u64,
+        count: usize,
+        now: Instant,
+        visit: impl FnMut(Key<'_>, ValueType),
+    ) -> Option<u64> {
+        self.versions.scan_keys(database, cursor, count, now, &self.items, visit)
+    }
+
     /// Whether a transaction of a standalone node has changed a key, and has not ended.
     pub fn has_uncommitted(&self) -> bool {
         !self.undo.is_empty()

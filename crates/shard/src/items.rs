@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::backlogs::Backlogs;
 use crate::{Chain, MEMORY_BYTES_MAX};
 use accounting::{ClassCounters, UsageByType, class_number};
+use occupancy::Occupancy;
 use ringlane_collections::Collection;
 use ringlane_memory::config::ShardConfig;
 use ringlane_memory::eviction::EvictionView;
@@ -36,6 +37,7 @@ mod invariants;
 pub(crate) mod inventory;
 pub(crate) mod linking;
 mod loans;
+mod occupancy;
 mod persistence;
 mod pinning;
 mod recovery;
@@ -54,6 +56,7 @@ pub(crate) struct Items {
     pub(crate) recovered_chunks: Option<Box<inventory::ChunkSet>>,
     slab: Slab,
     index: Index,
+    occupancy: Occupancy,
     wheel: TtlWheel,
     flush: Flush,
     hash_secret: Box<HashSecret>,
@@ -102,6 +105,7 @@ impl Items {
         let mut slab = Slab::new(config.memory_bytes);
         Self {
             index: new_index(&mut slab),
+            occupancy: Occupancy::default(),
             wheel: TtlWheel::default(),
             flush: Flush::default(),
             item_bytes_max: (config.item_bytes_max as u64).min(config.memory_bytes / 2) as u32,

@@ -5,7 +5,7 @@
 use super::*;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::HashSecret;
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::request::{
     Arithmetic, Delete, Get, Marks, Purpose, ReplyLimit, Store, StoreMode,
 };
@@ -380,4 +380,34 @@ fn loads_that_other_nodes_hand_out_do_not_hide_a_later_one() {
     _ = bench.run("row:own", lease);
     let mut search = || bench.shard.has_urgent_work(bench.now, |key, _| key == b"row:own");
     assert_eq!([search(), search()], [false, true]);
+}
+
+#[test]
+fn a_scan_of_a_small_database_skips_the_keys_of_a_large_one() {
+    let config =
+        ShardConfig { memory_bytes: 32 << 20, item_bytes_max: 1 << 20, eviction: Eviction::Lru };
+    let Bench { mut shard, now, .. } = Bench::of(&config, HashSecret::of_seed(7));
+    let [small, large] = [0, 1].map(|number| Database::new(number).unwrap());
+    let run = |shard: &mut Shard, database, number: u32, operation| {
+        let key = &number.to_be_bytes();
+        let hash = shard.hash_key(Key { database, bytes: key });
+        shard.execute(&Request { key, hash, operation }, now);
+    };
+    let store = Operation::Store(Store::set(b"v"));
+    // The small database has been large. The index has fewer buckets than there are groups, and then more.
+    (0..70_000).for_each(|number| run(&mut shard, small, number, store));
+    (3..70_000).for_each(|it| run(&mut shard, small, it, Operation::Delete(Delete::default())));
+    while shard.maintain(now, 1000) {}
+    for others in [5000, 100_000] {
+        (0..others).for_each(|number| run(&mut shard, large, number, store));
+        let (mut found, mut cursor, mut steps) = (Vec::new(), Some(0), 0);
+        while let Some(at) = cursor {
+            cursor = shard.scan_keys(small, at, 10, now, |key, _| found.push(key.bytes[3]));
+            steps += 1;
+        }
+        found.sort_unstable();
+        assert_eq!(found, [0, 1, 2]);
+        assert!(steps <= 20, "{steps} steps beside {others} keys");
+        shard.check_invariants();
+    }
 }

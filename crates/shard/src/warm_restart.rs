@@ -66,6 +66,7 @@ impl Shard {
             self.items.start_over();
             self.versions.clear_tombstones(&mut self.items);
         }
+        self.items.mark_uncounted();
         self.items.slab_mut().charge_pages_in_use();
         if self.items.slab().page_count() > self.items.slab().pages_max() {
             self.allocator.begin_vacating();

@@ -342,11 +342,11 @@ pub(crate) fn list_keys(engine: &Engine, now: Instant, query: &KeysQuery) -> Opt
         && let Some(position) = next
     {
         let (limit, mut seen) = (left.min(RECORDS_COUNTED), 0);
-        next = engine.shard().scan_records(position, limit, now, |key, record| {
-            (compared, seen) = (compared + key.bytes.len(), seen + 1);
-            if record.item.is_some_and(|it| !it.is_placeholder())
-                && count < query.keys_max
-                && is_wanted(key, record.value_type)
+        next = engine.shard().scan_keys(database, position, limit, now, |key, value_type| {
+            compared += key.bytes.len();
+            seen += 1;
+            if count < query.keys_max
+                && is_wanted(key, value_type)
                 && !engine.shard().is_uncommitted(key)
             {
                 DataWriter(&mut keys).bytes(key.bytes);

@@ -229,12 +229,8 @@ impl CoreView for CoreKeys<'_, '_> {
         visit: &mut dyn FnMut(&[u8], ValueType),
     ) -> Option<u64> {
         let shard = &self.participant.storage.shard;
-        let database = self.stored(database);
-        shard.scan_records(position, count, self.context.now, |key, record| {
-            if record.item.is_some_and(|it| !it.is_placeholder()) && key.database == database {
-                visit(key.bytes, record.value_type);
-            }
-        })
+        let visit = |key: Key<'_>, value_type| visit(key.bytes, value_type);
+        shard.scan_keys(self.stored(database), position, count, self.context.now, visit)
     }
 
     fn standalone(&mut self) -> Option<&mut dyn StandaloneCore> {

@@ -25,6 +25,7 @@ impl Items {
     pub(crate) fn clear_items(&mut self) {
         self.wheel.clear();
         self.index.clear(self.slab.memory_mut());
+        self.occupancy = Default::default();
         while let Some(page) = self.index.next_surplus_page() {
             self.slab.give_back_index_page(page);
         }

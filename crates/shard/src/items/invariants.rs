@@ -48,6 +48,10 @@ impl Items {
             let waits = head.has(HAS_TTL) && !self.deadline_of(&head).is_never();
             assert_eq!(waits, waiting.contains(&item), "in the wheel exactly with a deadline");
             assert!(!has_tombstone(hash_of(item)), "a key has an item or a tombstone");
+            if let Some(groups) = self.groups_of(head.database(memory)) {
+                let bucket = hash_of(item).bucket_bits() % (1 << 31);
+                assert_eq!(groups.next_bucket(bucket, 1 << 31), bucket, "no scan skips an item");
+            }
             by_epoch[head.database(memory).index()][head.epoch() as usize] += 1;
             let class = by_class.entry(self.slab.class_of(item)).or_default();
             class.0 += 1;

@@ -124,6 +124,7 @@ impl Items {
     ) {
         debug_assert!(self.may_change());
         self.index.insert(self.slab.memory_mut(), request.hash, item);
+        self.occupancy.count(request.hash, 1);
         self.mark_saved(item);
         if !deadline.is_never() {
             self.wheel.link(self.slab.memory_mut(), item);
@@ -163,6 +164,7 @@ impl Items {
     #[inline(always)]
     pub(crate) fn remove_entry(&mut self, hash: KeyHash, entry: Entry) {
         self.index.remove(self.slab.memory_mut(), hash, entry);
+        self.occupancy.count(hash, -1);
     }
 
     /// Removes an item from the index, and returns its hash.

@@ -29,6 +29,7 @@ impl Items {
         self.slab.make_persistent(memory, restart_metadata);
         self.index = new_index(&mut self.slab);
         self.index.clear(self.slab.memory_mut());
+        self.occupancy = Default::default();
         self.wheel = TtlWheel::default();
         self.flush.forget_all();
         self.flush.forget_versions();

@@ -1,12 +1,14 @@
 //! Reads the index in bulk: the cursor walk behind SCAN, and prefetching for a batch of lookups.
 
 use super::Items;
+use super::occupancy::Groups;
 use arrayvec::ArrayVec;
 use ringlane_memory::index::{Lead, bucket_among};
 use ringlane_memory::item::{self, Head};
 use ringlane_memory::prefetch::{LINE_BYTES, prefetch};
 use ringlane_types::Memory;
 use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Database, Databases};
 
 /// Maximum lookups per batch that are prefetched into their second line.
 const FOLLOWED_MAX: usize = 16;
@@ -15,6 +17,8 @@ const SPLITS_FOLLOWED: u32 = 4;
 
 /// Maximum buckets that a scan visits per requested record.
 const BUCKETS_PER_RECORD: usize = 4;
+/// A scan of one database skips buckets if the index has this many times its items.
+const SPARSE_RATIO: u64 = 4;
 
 /// The position of a scan: the next bucket, and the number of buckets at its start, rounded down to
 /// a power of two. Its cursor is the sum of both.
@@ -59,6 +63,44 @@ impl Items {
         &self,
         cursor: u64,
         count: usize,
+        visit: impl FnMut((u32, u32)) -> usize,
+    ) -> Option<u64> {
+        self.scan_groups(None, cursor, count, visit)
+    }
+
+    /// Like [`Items::scan_buckets`], but may skip buckets that have no items of `database`.
+    pub(crate) fn scan_database(
+        &self,
+        database: Database,
+        cursor: u64,
+        count: usize,
+        visit: impl FnMut((u32, u32)) -> usize,
+    ) -> Option<u64> {
+        let is_sparse = self.indexed_in(database) * SPARSE_RATIO < self.index.len();
+        self.scan_groups(self.groups_of(database).filter(|_| is_sparse), cursor, count, visit)
+    }
+
+    /// A database's items in the index, including flushed ones.
+    fn indexed_in(&self, database: Database) -> u64 {
+        self.flush.items[database.index()].iter().sum()
+    }
+
+    pub(super) fn groups_of(&self, database: Database) -> Option<Groups<'_>> {
+        self.occupancy.of(database, self.indexed_in(database))
+    }
+
+    /// Records that the present items were inherited, so that no scan skips their buckets.
+    pub(crate) fn mark_uncounted(&mut self) {
+        let used = Databases::ALL.iter().filter(|database| self.indexed_in(*database) > 0);
+        self.occupancy.uncounted = used.fold(Databases::NONE, Databases::with);
+    }
+
+    #[inline]
+    fn scan_groups(
+        &self,
+        groups: Option<Groups<'_>>,
+        cursor: u64,
+        count: usize,
         mut visit: impl FnMut((u32, u32)) -> usize,
     ) -> Option<u64> {
         let buckets = self.index.bucket_count();
@@ -67,6 +109,9 @@ impl Items {
         let memory = self.slab.memory();
         let mut shown = 0;
         for _ in 0..count.max(1) * BUCKETS_PER_RECORD {
+            if let Some(groups) = groups {
+                walk.bucket = groups.next_bucket(walk.bucket, walk.buckets);
+            }
             if shown >= count || walk.bucket >= walk.buckets {
                 break;
             }
