@@ -19,6 +19,7 @@ use crate::core_message::CoreMessage;
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
+use crate::pubsub::record_interests;
 use keyspace_events::{Announcer, in_json};
 use ringlane_coordinator::Coordinator;
 use ringlane_engine::Engine;
@@ -26,6 +27,7 @@ use ringlane_pubsub::{Audience, BEHIND_SLOT, ChangeOrigin, ChangedKey, ChangedKe
 use ringlane_shard::ShardChange;
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::{Databases, Key};
+use ringlane_types::key_event::{KeyChange, KeyEvent};
 use ringlane_types::log_limiter::LogKind;
 use ringlane_types::time::Instant;
 
@@ -237,13 +239,21 @@ fn spread_changes(
     let cores: Vec<u32> = (0..engine.config().core_count)
         .filter(|core| *core == here || mesh.wants_changes(*core, events))
         .collect();
+    // A client may have subscribed in this turn.
+    record_interests(engine, mesh);
+    let trackers =
+        Vec::from_iter(cores.iter().copied().filter(|it| has_trackers(*it, engine, mesh)));
     let databases = *engine.databases();
     let mut flushed = Databases::NONE;
     engine.take_changes(now, links, |shown, origin| match shown {
         ShardChange::Record { key, author, change, .. } => {
             let key = Key { database: databases.shown(key.database), ..key };
             let changed = ChangedKey { key, author, change, origin };
-            cores.iter().for_each(|core| mesh.notify_change(*core, &changed));
+            let is_removal =
+                |it: KeyChange| matches!(it.event, KeyEvent::Expired | KeyEvent::Evicted);
+            let is_heard = change.is_some_and(is_removal) || mesh.interests.may_hear_of(key);
+            let receivers = if is_heard { &cores } else { &trackers };
+            receivers.iter().for_each(|core| mesh.notify_change(*core, &changed));
         }
         ShardChange::Unknown => cores.iter().for_each(|core| mesh.notify_all_changed(*core)),
         ShardChange::Flush { databases: gone, .. } => {

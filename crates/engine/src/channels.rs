@@ -34,8 +34,8 @@ const SUBSCRIPTION_REQUESTS: u32 = 3;
 
 impl Engine {
     /// Sets whether subscribers of a standalone node get keyspace notifications about commands. A
-    /// connection's writes then execute one after another, also on different cores, and its messages
-    /// wait for the notifications.
+    /// connection's writes that they may hear of then execute one after another, also on different cores,
+    /// and its messages wait for the notifications.
     #[inline]
     pub fn order_events(&mut self, orders: bool) {
         self.router.orders_events = orders && self.storage.cluster.is_none();

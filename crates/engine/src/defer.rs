@@ -103,7 +103,7 @@ impl Engine {
         pipeline: &mut Pipeline,
         outbox: &mut impl Outbox,
     ) -> u32 {
-        let is_held = self.must_complete_first(order);
+        let is_held = self.must_complete_first(request, order);
         let is_get = !order.changes() && matches!(request.operation, Operation::Get(_));
         let is_unlimited =
             is_get && pipeline.expects_write() && !is_held && outbox.pressure_level() == 0;
@@ -117,10 +117,13 @@ impl Engine {
         sequence
     }
 
-    /// Whether a serial request must complete before its connection sends another one.
+    /// Whether a serial request with the client's database number must complete before its connection sends another one.
     #[inline]
-    pub(super) fn must_complete_first(&self, order: Order) -> bool {
-        self.transactions.is_held_by_journal() || self.router.orders_events && order.changes()
+    pub(super) fn must_complete_first(&self, request: &Request<'_>, order: Order) -> bool {
+        let subscriptions = self.transactions.subscriptions.as_ref();
+        let is_heard = || subscriptions.is_none_or(|it| it.may_hear_of(request.full_key()));
+        self.transactions.is_held_by_journal()
+            || self.router.orders_events && order.changes() && is_heard()
     }
 
     /// Prepares for sending the serial request `sequence` through the mesh.
@@ -425,7 +428,7 @@ impl Engine {
             && (allowed.bytes < self.router.config().shard.item_bytes_max
                 || request.operation.is_on_collection());
         let holds_others = match order.is_serial() {
-            true => self.must_complete_first(order),
+            true => self.must_complete_first(&request, order),
             // Later requests for a key of this core could execute at once.
             false => is_backed || is_own && point.is_none() || self.storage.may_be_overtaken(),
         };

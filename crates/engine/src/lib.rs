@@ -94,9 +94,7 @@ use storage::Storage;
 use streaming::StreamingBody;
 use transaction::execution::{Execution, Patience, QueueBuffers};
 pub use transaction::execution::{Loan, NodeFacts, ScriptHost};
-pub use transaction::{
-    EventLists, PartialReply, SaveStart, Subscriptions, Transaction, WaitAttempt,
-};
+pub use transaction::{PartialReply, SaveStart, Transaction, WaitAttempt};
 use transaction::{TransactionRules, Transactions};
 use tunnel::TunnelUse;
 

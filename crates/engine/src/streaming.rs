@@ -199,7 +199,8 @@ impl Engine {
         let order = self.order_of(request, reply_context.form);
         // If it takes the mesh after all, later requests for its key must not execute at once.
         let is_loose = is_loose || is_here && !order.is_serial();
-        let order = order.loose_if(is_loose || self.must_complete_first(order));
+        let is_held = self.must_complete_first(&self.router.unmapped(request), order);
+        let order = order.loose_if(is_loose || is_held);
         session.upcoming = InputState::Value(Box::new(StreamingBody {
             request: codec::encoded_request(request),
             sequence: session.pipeline.reserve_allowed(reply_context, Allowed::default(), order),

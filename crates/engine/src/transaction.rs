@@ -44,7 +44,7 @@ use crate::storage::Storage;
 use crate::{Engine, ScriptHost, Traffic};
 use ringlane_coordinator::{ClientRef, Coordinator};
 use ringlane_programs::Executor;
-use ringlane_pubsub::PubSub;
+use ringlane_pubsub::{Interests, PubSub};
 use ringlane_shard::{Continuation, UndoLog};
 use ringlane_types::hash::HashSecret;
 use ringlane_types::key::{Database, Key};
@@ -86,7 +86,6 @@ use flush::OnAllKeys;
 use locks::Locks;
 use messages::Messages;
 use plan::{PartPlan, Plan};
-pub use publishing::{EventLists, Subscriptions};
 pub(crate) use rollback::LONG_REPLIES;
 pub use snapshot::SaveStart;
 use time::{LockTimes, Times};
@@ -263,7 +262,7 @@ pub(crate) struct Transactions {
     /// When flushes of databases are due. Only the first core has any.
     recorded_flushes: BTreeMap<Database, Instant>,
     snapshots: snapshot::Snapshots,
-    subscriptions: Option<Arc<dyn Subscriptions>>,
+    pub(crate) subscriptions: Option<Arc<Interests>>,
     /// The journal state, if the node has a write-ahead log.
     journaling: Option<Box<journaling::Journaling>>,
     /// Present from the first write in flight, if the shard has a journal or persistent memory.
@@ -640,7 +639,7 @@ impl Engine {
     }
 
     /// Lets transactions skip the cores that have no subscriber for their messages.
-    pub fn share_subscriptions(&mut self, subscriptions: Arc<dyn Subscriptions>) {
+    pub fn share_subscriptions(&mut self, subscriptions: Arc<Interests>) {
         self.transactions.subscriptions = Some(subscriptions);
     }
 

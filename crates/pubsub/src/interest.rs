@@ -4,7 +4,10 @@
 //! Channels hash to about a thousand shared slots, so a core may receive a message for which it has
 //! no subscriber, but never misses a message. All patterns share one slot.
 
+use std::ops::Range;
+
 use ringlane_types::hash::core_of;
+use ringlane_types::key::Database;
 
 /// The slot that all patterns share: a core with any pattern subscription needs every message.
 pub const PATTERNS_SLOT: usize = 1024;
@@ -18,8 +21,26 @@ pub const COMMAND_LISTENERS_SLOT: usize = LISTENERS_SLOT + 1;
 /// deliver at once.
 pub const BEHIND_SLOT: usize = COMMAND_LISTENERS_SLOT + 1;
 
+/// The slots that tell whose writes a subscriber may hear of: one for each database, and then those that single keys
+/// share.
+pub(crate) const HEARD_SLOTS: Range<usize> =
+    BEHIND_SLOT + 1..BEHIND_SLOT + 1 + Database::COUNT_MAX + KEY_SLOTS as usize;
+const KEY_SLOTS: u32 = 496;
+
 /// Number of slots.
-pub const INTEREST_SLOTS: usize = BEHIND_SLOT + 1;
+pub const INTEREST_SLOTS: usize = HEARD_SLOTS.end;
+
+/// The slot of subscribers that may hear of any key of `database`.
+#[inline]
+pub(crate) fn database_slot(database: Database) -> usize {
+    HEARD_SLOTS.start + database.index()
+}
+
+/// The slot of subscribers to the channel of `key`, in any database.
+#[inline]
+pub(crate) fn key_slot(key: &[u8]) -> usize {
+    HEARD_SLOTS.start + Database::COUNT_MAX + core_of(key, 0, KEY_SLOTS) as usize
+}
 
 /// The slot of a channel.
 #[inline]

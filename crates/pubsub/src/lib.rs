@@ -165,8 +165,8 @@ struct Subscriber {
     is_tracking: bool,
     /// Whether any subscription may match keyspace notifications.
     hears_of_keys: bool,
-    /// Whether any may match those of commands.
-    hears_of_commands: bool,
+    /// The slots of the databases and keys whose commands it may hear of, in ascending order.
+    heard_slots: Vec<u16>,
     /// Whether the subscriber expects keyspace notifications only for the slots of this node.
     is_per_node: bool,
     /// Whether the subscriber is a client of the Sentinel port.

@@ -1,8 +1,9 @@
 //! Tracks keyspace-notification subscribers, so that no events are built when there are none.
 
-use crate::interest::{COMMAND_LISTENERS_SLOT, LISTENERS_SLOT};
+use crate::interest::{COMMAND_LISTENERS_SLOT, LISTENERS_SLOT, database_slot, key_slot};
 use crate::{Audience, PubSub, SubscriberId};
 use ringlane_types::channel::ChannelKind;
+use ringlane_types::key::{Database, Databases};
 
 /// The prefix of Redis' keyspace notification channels.
 const KEY_CHANNELS: &[u8] = b"__key";
@@ -10,6 +11,17 @@ const KEY_CHANNELS: &[u8] = b"__key";
 /// Whether a channel or pattern can only match the events of expiry or eviction.
 fn is_about_removals(name: &[u8]) -> bool {
     name.starts_with(b"__keyevent@") && (name.ends_with(b":expired") || name.ends_with(b":evicted"))
+}
+
+/// The slot of the one database or key that a channel or pattern names, if it does.
+fn named_slot(kind: ChannelKind, name: &[u8]) -> Option<usize> {
+    let by_key = name.strip_prefix(b"__keyspace@");
+    let rest = by_key.or_else(|| name.strip_prefix(b"__keyevent@"))?;
+    let (digits, rest) = rest.split_at(rest.iter().position(|byte| !byte.is_ascii_digit())?);
+    let database = Database::new(str::from_utf8(digits).ok()?.parse().ok()?)?;
+    let key = rest.strip_prefix(b"__:")?;
+    let is_one_key = kind == ChannelKind::Channel && by_key.is_some();
+    Some(if is_one_key { key_slot(key) } else { database_slot(database) })
 }
 
 impl PubSub {
@@ -50,9 +62,24 @@ impl PubSub {
             self.cluster_listeners += usize::from(!subscriber.is_per_node);
             self.table.interest.gain(LISTENERS_SLOT);
         }
-        if hears && !subscriber.hears_of_commands && !is_about_removals(name) {
-            subscriber.hears_of_commands = true;
+        if !hears || is_about_removals(name) {
+            return;
+        }
+        if subscriber.heard_slots.is_empty() {
             self.table.interest.gain(COMMAND_LISTENERS_SLOT);
+        }
+        let mut add = |slot: usize| {
+            if let Err(place) = subscriber.heard_slots.binary_search(&(slot as u16)) {
+                subscriber.heard_slots.insert(place, slot as u16);
+                self.table.interest.gain(slot);
+            }
+        };
+        // The change channel reports every key, whatever it is called.
+        let is_ambiguous =
+            self.change_channel.as_ref().is_some_and(|own| own.starts_with(KEY_CHANNELS));
+        match named_slot(kind, name).filter(|_| !is_ambiguous) {
+            Some(slot) => add(slot),
+            None => Databases::ALL.iter().map(database_slot).for_each(add),
         }
     }
 
@@ -63,9 +90,10 @@ impl PubSub {
             self.cluster_listeners -= usize::from(!subscriber.is_per_node);
             self.table.interest.lose(LISTENERS_SLOT);
         }
-        if std::mem::take(&mut subscriber.hears_of_commands) {
+        if !subscriber.heard_slots.is_empty() {
             self.table.interest.lose(COMMAND_LISTENERS_SLOT);
         }
+        subscriber.heard_slots.drain(..).for_each(|slot| self.table.interest.lose(slot.into()));
     }
 
     /// Disconnects those of the `audience` that may receive keyspace notifications, because some were lost.
@@ -84,6 +112,8 @@ impl PubSub {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Interests;
+    use ringlane_types::key::Key;
 
     #[test]
     fn a_subscriber_to_expiry_and_eviction_hears_of_no_commands() {
@@ -101,6 +131,36 @@ mod tests {
         pubsub.leave(id);
         let slots = Vec::from_iter(std::iter::from_fn(|| pubsub.next_change()));
         assert!(slots.contains(&(COMMAND_LISTENERS_SLOT, false)));
+    }
+
+    #[test]
+    fn a_subscriber_may_hear_of_the_database_or_the_key_that_it_names() {
+        let keys = [(0, "a"), (0, "b"), (9, "b")]
+            .map(|(at, key)| Key { database: Database::new(at).unwrap(), bytes: key.as_bytes() });
+        for (kind, name, expected) in [
+            (ChannelKind::Channel, "__keyspace@0__:a", [true, false, false]),
+            (ChannelKind::Channel, "__keyevent@0__:set", [true, true, false]),
+            (ChannelKind::Channel, "__keyevent@0__:expired", [false; 3]),
+            (ChannelKind::Channel, "changes", [true; 3]),
+            (ChannelKind::Pattern, "__keyspace@0__:?", [true, true, false]),
+            (ChannelKind::Pattern, "__keyspace@9__:*", [false, false, true]),
+            (ChannelKind::Pattern, "__keyspace@1*__:a", [true; 3]),
+            (ChannelKind::Pattern, "__key*", [true; 3]),
+        ] {
+            let (mut pubsub, interests) = (PubSub::default(), Interests::new(2));
+            let heard = |pubsub: &mut PubSub| {
+                while let Some((slot, is_wanted)) = pubsub.next_change() {
+                    interests.set(1, slot, is_wanted);
+                }
+                keys.map(|key| interests.may_hear_of(key))
+            };
+            pubsub.set_change_channel(Some("changes"));
+            let id = pubsub.join(5);
+            pubsub.subscribe(id, kind, name.as_bytes()).expect("room");
+            assert_eq!(heard(&mut pubsub), expected, "{name}");
+            pubsub.leave(id);
+            assert_eq!(heard(&mut pubsub), [false; 3], "{name}");
+        }
     }
 
     #[test]

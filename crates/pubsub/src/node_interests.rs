@@ -8,6 +8,9 @@
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
+use ringlane_types::key::Key;
+
+use crate::interest::{HEARD_SLOTS, database_slot, key_slot};
 use crate::{
     BEHIND_SLOT, COMMAND_LISTENERS_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT,
     TRACKERS_SLOT,
@@ -25,6 +28,8 @@ pub struct Interests {
     numbering: Mutex<()>,
     /// How many cores have each of the [`COUNTED_SLOTS`].
     counts: [AtomicU32; COUNTED_SLOTS.len()],
+    /// The same for the [`HEARD_SLOTS`].
+    heard: Box<[AtomicU32]>,
 }
 
 /// How many lists of keyspace notifications there have been for one core.
@@ -40,7 +45,8 @@ impl Interests {
     pub fn new(core_count: usize) -> Self {
         let cores = (0..core_count).map(|_| Interest::default()).collect();
         let lists = (0..core_count).map(|_| ListCounts::default()).collect();
-        Self { cores, lists, numbering: Mutex::default(), counts: Default::default() }
+        let heard = HEARD_SLOTS.map(|_| AtomicU32::new(0)).collect();
+        Self { cores, lists, numbering: Mutex::default(), counts: Default::default(), heard }
     }
 
     /// The interest of one core.
@@ -53,9 +59,20 @@ impl Interests {
     pub fn set(&self, core: u32, slot: usize, is_wanted: bool) {
         let has_changed = self.of(core).has(slot) != is_wanted;
         self.of(core).set(slot, is_wanted);
-        if has_changed && let Some(place) = COUNTED_SLOTS.iter().position(|it| *it == slot) {
-            self.counts[place].fetch_add(if is_wanted { 1 } else { u32::MAX }, Ordering::Release);
+        let count = match COUNTED_SLOTS.iter().position(|it| *it == slot) {
+            Some(place) => Some(&self.counts[place]),
+            None => slot.checked_sub(HEARD_SLOTS.start).map(|place| &self.heard[place]),
+        };
+        if has_changed && let Some(count) = count {
+            count.fetch_add(if is_wanted { 1 } else { u32::MAX }, Ordering::Release);
         }
+    }
+
+    /// Whether any core has a subscriber that may hear of a command on `key`.
+    #[inline]
+    pub fn may_hear_of(&self, key: Key<'_>) -> bool {
+        let is_set = |slot: usize| self.heard[slot - HEARD_SLOTS.start].load(Ordering::Acquire) > 0;
+        is_set(database_slot(key.database)) || is_set(key_slot(key.bytes))
     }
 
     /// Whether any core [wants changes](Interest::wants_changes).

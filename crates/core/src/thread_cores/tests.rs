@@ -305,6 +305,32 @@ fn a_request_wakes_no_more_threads_on_a_larger_node() {
 }
 
 #[test]
+fn only_the_writes_that_a_subscriber_may_hear_of_execute_one_at_a_time() {
+    let turns_beside = |subscription: &str| {
+        let mut node = MemoryNode::start(2);
+        let ([a, b], [writer, subscriber]) = (node.keys(), [0, 1].map(|core| node.connect(core)));
+        node.talk(&writer, "CONFIG SET notify-keyspace-events KEA\r\nSWAPDB 0 9\r\n");
+        node.talk(&subscriber, &format!("{}\r\n", subscription.replace("KEY", &b)));
+        node.net.write(&writer, format!("SET {a} 1\r\nSET {b} 1\r\n").repeat(8).as_bytes());
+        let (mut replies, mut turns) = (String::new(), 0);
+        while replies.lines().count() < 16 {
+            node.run(1);
+            replies += &node.read(&writer);
+            turns += 1;
+        }
+        (turns, node.talk(&subscriber, "").matches("message").count())
+    };
+    let (unordered, _) = turns_beside("SUBSCRIBE __keyevent@0__:expired");
+    for deaf in ["SUBSCRIBE __keyspace@0__:other", "PSUBSCRIBE __keyspace@9__:*"] {
+        assert_eq!(turns_beside(deaf), (unordered, 0), "{deaf}");
+    }
+    for hearing in ["SUBSCRIBE __keyspace@0__:KEY", "PSUBSCRIBE __keyspace@0__:KEY"] {
+        let (turns, messages) = turns_beside(hearing);
+        assert!(turns >= 8 && turns > unordered && messages == 8, "{hearing}: {turns}, {messages}");
+    }
+}
+
+#[test]
 fn a_turn_visits_only_the_cores_of_its_requests() {
     let mut node = MemoryNode::start(64);
     node.set_threads(1);

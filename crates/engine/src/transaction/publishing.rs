@@ -16,33 +16,6 @@ use ringlane_types::channel::{ChannelKind, Publication};
 /// With more messages, a core is visited without a check of its subscriptions.
 const CHECKED_MAX: usize = 64;
 
-/// Knows which cores of a node may have subscribers.
-pub trait Subscriptions: Send + Sync {
-    /// Whether `core` may have receivers for a channel of this [slot](slot_of).
-    fn may_subscribe(&self, core: u32, slot: usize) -> bool;
-    /// The lists of keyspace notifications for `core`.
-    fn event_lists(&self, core: u32) -> EventLists;
-}
-
-impl Subscriptions for ringlane_pubsub::Interests {
-    fn may_subscribe(&self, core: u32, slot: usize) -> bool {
-        self.of(core).wants(slot)
-    }
-
-    fn event_lists(&self, core: u32) -> EventLists {
-        EventLists { sent: self.lists_sent(core), announced: self.lists_announced(core) }
-    }
-}
-
-/// How many lists of keyspace notifications there have been for a core.
-#[derive(Clone, Copy, Debug)]
-pub struct EventLists {
-    /// The lists that any core has sent, or is about to send.
-    pub sent: u64,
-    /// The first so many have been queued for the subscribers.
-    pub announced: u64,
-}
-
 /// The notifications that precede a transaction's messages on one core.
 #[derive(Clone, Copy, Debug, Default)]
 enum EarlierEvents {
@@ -50,7 +23,7 @@ enum EarlierEvents {
     Unknown,
     /// The core sends some of its own at the end of this turn.
     Unsent,
-    /// They are in the first so many [lists](EventLists).
+    /// They are in the first so many lists that the cores have sent to it.
     InLists(u64),
 }
 
@@ -202,7 +175,8 @@ impl Participant<'_> {
     /// Pauses until this core's subscribers have the `earlier` notifications.
     fn await_events(&self, earlier: &mut EarlierEvents) -> Result<(), Pause> {
         let Some(subscriptions) = &self.transactions.subscriptions else { return Ok(()) };
-        let EventLists { sent, announced } = subscriptions.event_lists(self.router.core());
+        let sent = subscriptions.lists_sent(self.router.core());
+        let announced = subscriptions.lists_announced(self.router.core());
         *earlier = match *earlier {
             EarlierEvents::Unknown if self.storage.shard.changes_recorded() > 0 => {
                 EarlierEvents::Unsent
@@ -219,7 +193,7 @@ impl Participant<'_> {
     fn may_subscribe(&self, core: u32, messages: &[Message]) -> bool {
         let Some(subscriptions) = &self.transactions.subscriptions else { return true };
         let is_wanted =
-            |it: &Message| subscriptions.may_subscribe(core, slot_of(it.publication.channel()));
+            |it: &Message| subscriptions.of(core).wants(slot_of(it.publication.channel()));
         messages.len() > CHECKED_MAX || messages.iter().any(is_wanted)
     }
 }
