@@ -109,10 +109,12 @@ impl Engine {
             // One unit is always charged for a non-request step, even if there is none.
             let mut taken = batch.len() as u32 + 1 + quantum::of_input(at - begun);
             // First, because a ticket that a borrowed core has served must be seen as pending here.
-            if self.router.config().core_count > 1 {
+            if self.router.config().core_count > 1 && !batch.is_empty() {
                 self.borrow_for_batch(&batch, &session.pipeline, outbox);
             }
-            if !is_cleared && self.is_contended_for(session, &batch) {
+            if batch.is_empty() {
+                // The step is a command of another kind.
+            } else if !is_cleared && self.is_contended_for(session, &batch) {
                 self.execute_contended(&mut batch, session, context.now, out, outbox);
             } else if self.storage.cluster.is_none() {
                 let pipeline = &mut session.pipeline;

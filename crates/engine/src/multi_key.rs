@@ -51,7 +51,12 @@ impl<'b> MultiKey<'b> {
     }
 
     fn keys(self, database: Database) -> impl Iterator<Item = Key<'b>> {
-        self.arguments.step_by(self.arguments_per_key()).map(move |bytes| Key { database, bytes })
+        let mut rest = self.arguments;
+        std::iter::from_fn(move || {
+            let bytes = rest.next()?;
+            (self.command == RespCommand::MSet).then(|| rest.next());
+            Some(Key { database, bytes })
+        })
     }
 }
 
@@ -162,7 +167,8 @@ impl Engine {
         }
         // A neighbour's long value would take the mesh.
         let is_long = |key: Key<'_>| {
-            let shard = outbox.neighbour_shard(self.router.core_of(key));
+            let owner = Some(self.router.core_of(key)).filter(|core| *core != here);
+            let shard = owner.and_then(|core| outbox.neighbour_shard(core));
             shard.is_some_and(|it| it.is_longer(key.bytes, self.stored_hash(key), COPIED_BYTES_MAX))
         };
         !(asked.command == RespCommand::MGet

@@ -594,11 +594,17 @@ impl Arguments<'_> {
     /// # Panics
     /// If the list has no space left.
     pub fn push(list: &mut impl Write, argument: &[u8]) {
-        let mut digits = itoa::Buffer::new();
-        let length = digits.format(argument.len()).as_bytes();
-        for part in [b"$", length, b"\r\n", argument, b"\r\n"] {
-            list.write_all(part).expect("there is room");
+        let mut write = |part: &[u8]| list.write_all(part).expect("there is room");
+        match argument.len() {
+            length @ ..10 => write(&[b'$', b'0' + length as u8, b'\r', b'\n']),
+            length => {
+                write(b"$");
+                write(itoa::Buffer::new().format(length).as_bytes());
+                write(b"\r\n");
+            }
         }
+        write(argument);
+        write(b"\r\n");
     }
 }
 
@@ -612,6 +618,15 @@ impl<'b> Iterator for Arguments<'b> {
         let argument = self.0.get(start..end)?;
         self.0 = self.0.get(end + 2..)?;
         Some(argument)
+    }
+
+    /// The default is not inlined, and costs twice as much.
+    #[inline(always)]
+    fn nth(&mut self, skipped: usize) -> Option<&'b [u8]> {
+        for _ in 0..skipped {
+            self.next()?;
+        }
+        self.next()
     }
 }
 

@@ -218,6 +218,7 @@ impl<'b> ProgramCall<'b> {
     }
 
     /// Returns the source keys. If the arguments are malformed, any of them may be returned.
+    #[inline]
     pub fn sources(self) -> impl Iterator<Item = &'b [u8]> + Clone {
         let (arguments, step, count) = self.source_list();
         arguments.step_by(step).take(count)
@@ -271,6 +272,7 @@ impl<'b> ProgramCall<'b> {
     }
 
     /// The target with its database, for a client that has selected `database`.
+    #[inline]
     pub fn target_in(self, database: Database) -> Option<Key<'b>> {
         let (bytes, number) = match self.kind {
             ProgramKind::Move => ({ self.arguments }.next()?, { self.arguments }.nth(1)),
@@ -305,6 +307,7 @@ impl<'b> ProgramCall<'b> {
     }
 
     /// Returns the scope of the keys that the command may access.
+    #[inline]
     pub fn reach(self) -> LockScope {
         let reach = |pattern: &[u8]| {
             let fixed = pattern.split(|&byte| byte == b'*').next().unwrap_or_default();

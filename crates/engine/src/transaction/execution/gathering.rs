@@ -89,9 +89,11 @@ impl<W, O: Outbox> Caller<'_, W, O> {
     /// Adds a core to those of the command, unless it is there.
     #[inline]
     pub(super) fn add_core(&mut self, core: u32) -> Result<(), Obstacle> {
-        match self.cores.binary_search_by_key(&core, |(core, _)| *core) {
-            Ok(_) => Ok(()),
-            Err(place) => require(self.cores.try_insert(place, (core, UndoLog::default())).is_ok()),
+        let added = || (core, UndoLog::default());
+        match self.cores.iter().position(|(other, _)| *other >= core) {
+            None => require(self.cores.try_push(added()).is_ok()),
+            Some(place) if self.cores[place].0 == core => Ok(()),
+            Some(place) => require(self.cores.try_insert(place, added()).is_ok()),
         }
     }
 

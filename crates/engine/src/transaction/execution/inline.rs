@@ -223,10 +223,11 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
         }
     }
 
-    /// Starts loading the items of these keys, each with its core, so that their cache misses overlap.
+    /// Starts loading the items of these keys, each with its core, which another CPU may have changed last.
     #[inline]
     pub(super) fn prefetch(&mut self, keys: impl Iterator<Item = (u32, KeyHash)> + Clone) {
-        if self.engine.storage.shard.touched_bytes() > CACHED_BYTES_MAX {
+        let is_large = self.engine.storage.shard.touched_bytes() > CACHED_BYTES_MAX;
+        if is_large && self.outbox.has_other_threads() {
             keys.clone()
                 .for_each(|(core, hash)| self.core(core).storage.shard.prefetch_bucket(hash));
             keys.for_each(|(core, hash)| {

@@ -190,8 +190,8 @@ impl<'s, W: BoundedOutput, O: Outbox> Caller<'s, W, O> {
                     let owner = router.owner(&request);
                     router.adjust(&mut request, router.databases(), self.context.now);
                     self.add_core(owner)?;
-                    let parsed = ParsedRequest { request, reply_context, owner };
-                    require(queue.requests.try_push(parsed).is_ok())?;
+                    require(!queue.requests.is_full())?;
+                    queue.requests.push(ParsedRequest { request, reply_context, owner });
                     commands = &commands[consumed..];
                 }
                 Step::Channel {
