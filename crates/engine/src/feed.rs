@@ -5,6 +5,7 @@ use arrayvec::ArrayVec;
 
 use crate::micro_clock::with_micros;
 use crate::multi_key::MultiKey;
+use crate::neighbours::LONG_REPLY_BYTES;
 use crate::observers::timing;
 use crate::sequencer::awaited_keys::is_same_push;
 use crate::storage::{CLUSTERED, STANDALONE};
@@ -83,7 +84,9 @@ impl Engine {
                 }
                 capacity = 1;
             }
-            if self.awaits_long_value(session, &input[at..], outbox) {
+            if session.pipeline.usual_reply_limit(usize::MAX) > LONG_REPLY_BYTES
+                && self.awaits_long_value(session, &input[at..], outbox)
+            {
                 return Progress { consumed: at, stop: Stop::QuantumUsed };
             }
             if self.has_adjustments {
@@ -95,11 +98,17 @@ impl Engine {
             }
             // The parts of a command share no batch with the requests after it, which may have to wait.
             let is_cleared = parts_at_once > 0;
-            let capacity = if is_cleared { capacity.min(parts_at_once) } else { capacity };
+            if is_cleared {
+                std::hint::cold_path();
+                capacity = capacity.min(parts_at_once);
+            }
             let begun = at;
             let mut batch = Batch::new();
             let mut beyond = self.parse(session, input, &mut at, capacity, context, &mut batch);
-            parts_at_once = parts_at_once.saturating_sub(batch.len());
+            if is_cleared {
+                std::hint::cold_path();
+                parts_at_once -= batch.len();
+            }
             if self.has_adjustments {
                 self.storage.hooks.monitor_batch(&batch, &input[begun..]);
                 self.admit(session, (&mut batch, &mut beyond), context.now, out, outbox);

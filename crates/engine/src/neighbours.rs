@@ -20,7 +20,7 @@ use ringlane_types::request::{Operation, ReplyLimit, Request, Response};
 use ringlane_types::time::Instant;
 
 /// A connection that expects longer replies borrows the cores of busy threads too, since the mesh would copy them.
-const LONG_REPLY_BYTES: usize = 64 << 10;
+pub(crate) const LONG_REPLY_BYTES: usize = 64 << 10;
 
 impl Engine {
     /// Whether this core may take the shortcut, as a client's core or as a neighbour.
@@ -61,17 +61,17 @@ impl Engine {
         }
     }
 
-    /// If a connection expects long replies, borrows the core that its next request probably needs. Returns
+    /// Borrows the core that the next request probably needs, for a connection that expects long replies. Returns
     /// whether that has to wait for a later turn.
-    #[inline]
+    #[cold]
+    #[inline(never)]
     pub(crate) fn awaits_long_value(
         &self,
         session: &Session,
         input: &[u8],
         outbox: &mut impl Outbox,
     ) -> bool {
-        session.pipeline.usual_reply_limit(usize::MAX) > LONG_REPLY_BYTES
-            && session.pipeline.is_empty()
+        session.pipeline.is_empty()
             && !session.is_amid_split()
             && probable_key(input).is_some_and(|bytes| {
                 let key = Key { database: session.decoder.database(), bytes };

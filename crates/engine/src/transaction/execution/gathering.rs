@@ -98,7 +98,7 @@ impl<W, O: Outbox> Caller<'_, W, O> {
     }
 
     /// Checks that the command can begin on its cores now, after borrowing those and the `further` ones.
-    #[inline]
+    #[inline(always)]
     pub(super) fn gather(&mut self, further: &[u32], writes: bool) -> Result<(), Obstacle> {
         let Self { engine, outbox, cores, .. } = self;
         let mut needed = cores.iter().map(|(core, _)| *core).chain(further.iter().copied());

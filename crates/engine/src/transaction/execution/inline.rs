@@ -342,8 +342,8 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
         form: RespForm,
         may_block: bool,
     ) -> Result<(), Obstacle> {
-        let is_short =
-            call.arguments.0.len() <= COMMAND_BYTES_MAX && call.reach() == LockScope::Keys;
+        let is_short = call.arguments.0.len() <= COMMAND_BYTES_MAX
+            && (is_move(call.kind) || call.reach() == LockScope::Keys);
         require(is_short && self.engine.storage.cluster.is_none())?;
         require(self.outbox.pressure_level() == 0)?;
         let database = self.session.decoder.database();
@@ -351,12 +351,15 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
         let keys =
             || call.keys_in(database).chain(staging.iter().map(|bytes| Key { database, bytes }));
         let mut placed = ArrayVec::<_, COMMAND_KEYS_MAX>::new();
-        keys().try_for_each(|key| {
-            let core = self.engine.router.core_of(key);
-            let hash = self.engine.router.stored_hash(key);
-            require(placed.try_push(PlacedKey { bytes: key.bytes, hash, core }).is_ok())?;
-            self.add_core(core)
-        })?;
+        keys().try_for_each(
+            #[inline(always)]
+            |key| {
+                let core = self.engine.router.core_of(key);
+                let hash = self.engine.router.stored_hash(key);
+                require(placed.try_push(PlacedKey { bytes: key.bytes, hash, core }).is_ok())?;
+                self.add_core(core)
+            },
+        )?;
         require(!placed.is_empty())?;
         self.gather(&[], true)?;
         self.prefetch(placed.iter().map(|key| (key.core, key.hash)));
