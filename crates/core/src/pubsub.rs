@@ -17,8 +17,8 @@ use crate::context::{CoreContext, encoded};
 use crate::core_message::ReplyTo;
 use crate::mesh::Mesh;
 use crate::node_commands::sentinel::SentinelEvents;
-use crate::tracking::KeyChanges;
 use crate::tracking::redirects::send_redirected;
+use crate::tracking::{KeyChanges, record_interests};
 use ringlane_engine::{Engine, MESSAGES_PER_REQUEST};
 use ringlane_pubsub::slot_of;
 use ringlane_types::channel::Publication;
@@ -227,14 +227,6 @@ impl Publications {
         }
         let more = cx.engine.pubsub_mut().maintain();
         more || cx.engine.pubsub().has_due() || self.has_due(cx.engine) || !changes.is_empty()
-    }
-}
-
-/// Publishes this core's new and ended subscriptions.
-#[inline]
-pub(crate) fn record_interests(engine: &mut Engine, mesh: &Mesh) {
-    while let Some((slot, is_wanted)) = engine.pubsub_mut().next_change() {
-        mesh.record_interest(slot, is_wanted);
     }
 }
 

@@ -19,7 +19,6 @@ use crate::core_message::CoreMessage;
 use crate::links::LinkTable;
 use crate::mesh::Mesh;
 use crate::node::SharedNode;
-use crate::pubsub::record_interests;
 use keyspace_events::{Announcer, in_json};
 use ringlane_coordinator::Coordinator;
 use ringlane_engine::Engine;
@@ -168,6 +167,14 @@ pub(crate) fn track_changes(engine: &mut Engine, node: &SharedNode, mesh: &mut M
         engine.shard_mut().track_changes(is_wanted);
     }
     is_wanted && events && mesh.is_behind()
+}
+
+/// Publishes this core's new and ended subscriptions.
+#[inline]
+pub(crate) fn record_interests(engine: &mut Engine, mesh: &Mesh) {
+    while let Some((slot, is_wanted)) = engine.pubsub_mut().next_change() {
+        mesh.record_interest(slot, is_wanted);
+    }
 }
 
 /// Sends this shard's changes to the interested clients of all cores.

@@ -12,8 +12,8 @@ use crate::storage::{CLUSTERED, STANDALONE};
 use crate::transaction::execution::Obstacle;
 use crate::tunnel::Next;
 use crate::{
-    BATCH, Batch, BoundedOutput, Engine, EngineConfig, InputState, Outbox, ParsedRequest, Progress,
-    Session, Stop, WORK_WEIGHT, quantum,
+    BATCH, Batch, BoundedOutput, CACHED_BYTES_MAX, Engine, EngineConfig, InputState, Outbox,
+    ParsedRequest, Progress, Session, Stop, WORK_WEIGHT, quantum,
 };
 use ringlane_protocol::command_stats::CommandId;
 use ringlane_protocol::pipeline::{Pipeline, REPLY_LIMIT_BYTES_MIN};
@@ -37,8 +37,6 @@ const BRIEF_INPUT_BYTES: usize = 32;
 
 /// Maximum inputs whose first keys are prefetched together; more would thrash the CPU caches.
 const INPUTS_AHEAD_MAX: usize = 128;
-/// Shards smaller than this together fit in the CPU caches and need no prefetching.
-pub(crate) const CACHED_BYTES_MAX: usize = 4 << 20;
 
 impl Engine {
     /// Processes complete requests from `input` until the input ends or processing must stop, and

@@ -42,6 +42,8 @@ use ringlane_types::{Budget, DatabaseMap};
 /// Requests parsed and prefetched together. Enough to hide memory latency, few enough that the
 /// prefetched lines are still in the first-level cache when they are used.
 const BATCH: usize = 24;
+/// Shards smaller than this together fit in the CPU caches and need no prefetching.
+const CACHED_BYTES_MAX: usize = 4 << 20;
 
 mod admission;
 mod backing;

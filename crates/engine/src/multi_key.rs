@@ -11,9 +11,11 @@
 
 use std::ops::Range;
 
+use arrayvec::ArrayVec;
+
 use crate::defer::COPIED_BYTES_MAX;
 use crate::transaction::LONG_REPLIES;
-use crate::transaction::execution::{reply_bytes_max, resp};
+use crate::transaction::execution::{CORES_MAX, Caller, Obstacle, reply_bytes_max, resp};
 use crate::{Awaited, BoundedOutput, Engine, Outbox, Session};
 use ringlane_protocol::pipeline::{Allowed, Claim, Completion, Order, Pipeline};
 use ringlane_protocol::resp::RespCommand;
@@ -31,7 +33,7 @@ const SPLIT_ARGUMENTS: u32 = 512;
 const SPLIT_BYTES: usize = 256 << 10;
 /// On a node with at most this many cores, a command borrows them all. A group costs about three times as much, so
 /// it is faster only where more threads than that share its work.
-pub(crate) const FEW_CORES: u32 = 3;
+const FEW_CORES: u32 = 3;
 
 /// A command on several keys, with its number of arguments.
 #[derive(Clone, Copy)]
@@ -57,6 +59,29 @@ impl<'b> MultiKey<'b> {
             (self.command == RespCommand::MSet).then(|| rest.next());
             Some(Key { database, bytes })
         })
+    }
+}
+
+impl<W, O: Outbox> Caller<'_, W, O> {
+    /// Borrows the cores of a command that may be split. Returns whether it waits for them.
+    #[inline(never)]
+    pub(crate) fn awaits_cores_of(&mut self, asked: MultiKey<'_>) -> bool {
+        let Self { engine, session, outbox, .. } = self;
+        if engine.storage.cluster.is_some() || !session.pipeline.is_empty() {
+            return false;
+        }
+        let cores = engine.cores_of(asked, session.decoder.database());
+        // A group takes no lock, and leaves busy threads to work in parallel.
+        if engine.router.config().core_count > FEW_CORES
+            && engine.may_send_group(asked.command, &session.pipeline, *outbox)
+        {
+            engine.borrow_cores(cores, false, *outbox);
+            return false;
+        }
+        let cores = ArrayVec::<_, CORES_MAX>::from_iter(cores.take(CORES_MAX));
+        let is_logged = asked.writes() && engine.storage.shard.has_journal();
+        cores.into_iter().all(|core| self.add_core(core).is_ok())
+            && self.gather(&[], is_logged) == Err(Obstacle::Waits)
     }
 }
 

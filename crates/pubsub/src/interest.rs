@@ -21,7 +21,7 @@ pub const COMMAND_LISTENERS_SLOT: usize = LISTENERS_SLOT + 1;
 /// deliver at once.
 pub const BEHIND_SLOT: usize = COMMAND_LISTENERS_SLOT + 1;
 
-/// The slots that tell whose writes a subscriber may hear of: one for each database, and then those that single keys
+/// The slots that record whose writes a subscriber may hear of: one for each database, and then those that single keys
 /// share.
 pub(crate) const HEARD_SLOTS: Range<usize> =
     BEHIND_SLOT + 1..BEHIND_SLOT + 1 + Database::COUNT_MAX + KEY_SLOTS as usize;

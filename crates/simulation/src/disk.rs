@@ -89,8 +89,13 @@ impl LogWriter {
     }
 
     /// Ends the sync in progress if it is due, and then writes what the cores have queued.
-    /// The cost checks see the writer's own work if it `is_counted`, and never that of the disk.
-    pub(crate) fn run(&mut self, node: &SharedNode, now: Duration, is_counted: bool) {
+    /// `measure` runs the writer's own work, without that of the disk.
+    pub(crate) fn run(
+        &mut self,
+        node: &SharedNode,
+        now: Duration,
+        measure: impl FnOnce(&mut dyn FnMut()),
+    ) {
         let wake = |cores: &[AtomicBool]| {
             let waiting = (0..cores.len()).filter(|core| cores[*core].swap(false, SeqCst));
             waiting.for_each(|core| node.host.wake(core));
@@ -111,7 +116,7 @@ impl LogWriter {
             return;
         }
         let whole = self.writer.whole();
-        crate::node::run(is_counted, || {
+        measure(&mut || {
             let grown = self.writer.add(&mut self.intake, self.shared.queue.handed());
             self.shared.counted().written_bytes += grown;
         });

@@ -237,7 +237,7 @@ impl SimNode {
 
     pub(crate) fn run_disk(&mut self, now: Duration) {
         if let Some(log) = &mut self.log {
-            log.run(&self.state, now, self.counts_log_writer);
+            log.run(&self.state, now, |work| run(self.counts_log_writer, work));
         }
     }
 
@@ -311,7 +311,7 @@ impl SimNode {
 }
 
 /// Runs `work`, which the cost checks see if it `is_counted`.
-pub(crate) fn run(is_counted: bool, work: impl FnOnce()) {
+fn run(is_counted: bool, work: impl FnOnce()) {
     let mut work = Some(work);
     let work = &mut || work.take().expect("it runs once")();
     if is_counted { run_counted(work) } else { work() }

@@ -120,7 +120,7 @@ fn check(meter: Meter) {
     assert!(failures.is_empty(), "on {THREADS:?} threads:\n{}", failures.join("\n"));
 }
 
-/// The least wake-ups and hand-overs for which each thread answers a pipeline of so many `units`.
+/// The least wake-ups and hand-overs for which each thread replies to a pipeline of so many `units`.
 fn cost_of_pipelines(
     node: &mut Node,
     clients: &mut [Connection],

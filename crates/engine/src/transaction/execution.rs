@@ -22,7 +22,7 @@ mod tour;
 
 use gathering::InlineCores;
 pub use gathering::Loan;
-pub(crate) use gathering::{Obstacle, Patience};
+pub(crate) use gathering::{CORES_MAX, Obstacle, Patience};
 pub(crate) use inline_queue::QueueBuffers;
 use scripting::ScriptCall;
 pub use scripting::{NodeFacts, ScriptHost};
@@ -238,11 +238,11 @@ pub(crate) fn resp(decoder: &mut Decoder) -> &mut RespDecoder {
 
 /// A connection that calls a transaction, a script or a command on several keys, with the engine that serves it.
 pub(crate) struct Caller<'c, W, O> {
-    engine: &'c mut Engine,
-    session: &'c mut Session,
+    pub(crate) engine: &'c mut Engine,
+    pub(crate) session: &'c mut Session,
     context: &'c Context<'c>,
     out: &'c mut W,
-    outbox: &'c mut O,
+    pub(crate) outbox: &'c mut O,
     /// The cores of the command, if it runs [`inline`].
     cores: InlineCores,
     /// How many turns the command has waited for its cores. `None` unless it may wait.

@@ -12,12 +12,11 @@ use arrayvec::ArrayVec;
 
 use super::Caller;
 use crate::Outbox;
-use crate::multi_key::{FEW_CORES, MultiKey};
 use ringlane_shard::UndoLog;
 use ringlane_types::time::Instant;
 
 /// Maximum cores of a program that starts inline.
-pub(super) const CORES_MAX: usize = 16;
+pub(crate) const CORES_MAX: usize = 16;
 /// How long commands wait for a core whose transactions do not become fewer.
 const PATIENCE: Duration = Duration::from_millis(3);
 /// How many turns a command waits at most. It could otherwise find one or another of its cores busy for ever.
@@ -88,7 +87,7 @@ impl Patience {
 impl<W, O: Outbox> Caller<'_, W, O> {
     /// Adds a core to those of the command, unless it is there.
     #[inline]
-    pub(super) fn add_core(&mut self, core: u32) -> Result<(), Obstacle> {
+    pub(crate) fn add_core(&mut self, core: u32) -> Result<(), Obstacle> {
         let added = || (core, UndoLog::default());
         match self.cores.iter().position(|(other, _)| *other >= core) {
             None => require(self.cores.try_push(added()).is_ok()),
@@ -99,7 +98,7 @@ impl<W, O: Outbox> Caller<'_, W, O> {
 
     /// Checks that the command can begin on its cores now, after borrowing those and the `further` ones.
     #[inline(always)]
-    pub(super) fn gather(&mut self, further: &[u32], writes: bool) -> Result<(), Obstacle> {
+    pub(crate) fn gather(&mut self, further: &[u32], writes: bool) -> Result<(), Obstacle> {
         let Self { engine, outbox, cores, .. } = self;
         let mut needed = cores.iter().map(|(core, _)| *core).chain(further.iter().copied());
         let now = self.context.now;
@@ -129,27 +128,6 @@ impl<W, O: Outbox> Caller<'_, W, O> {
         require(needed.all(|core| outbox.await_core(core)))?;
         self.session.waits = waits + 1;
         Err(Obstacle::Waits)
-    }
-
-    /// Borrows the cores of a command that may be [split](crate::multi_key). Returns whether it waits for them.
-    #[inline(never)]
-    pub(crate) fn awaits_cores_of(&mut self, asked: MultiKey<'_>) -> bool {
-        let Self { engine, session, outbox, .. } = self;
-        if engine.storage.cluster.is_some() || !session.pipeline.is_empty() {
-            return false;
-        }
-        let cores = engine.cores_of(asked, session.decoder.database());
-        // A group takes no lock, and leaves busy threads to work in parallel.
-        if engine.router.config().core_count > FEW_CORES
-            && engine.may_send_group(asked.command, &session.pipeline, *outbox)
-        {
-            engine.borrow_cores(cores, false, *outbox);
-            return false;
-        }
-        let cores = ArrayVec::<_, CORES_MAX>::from_iter(cores.take(CORES_MAX));
-        let is_logged = asked.writes() && engine.storage.shard.has_journal();
-        cores.into_iter().all(|core| self.add_core(core).is_ok())
-            && self.gather(&[], is_logged) == Err(Obstacle::Waits)
     }
 }
 

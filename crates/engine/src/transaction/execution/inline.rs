@@ -12,13 +12,12 @@ use super::tour::Tour;
 use super::{
     CAPACITY_BYTES, Caller, ExecStage, Purpose, inspection, program_transaction, reply_bytes_max,
 };
-use crate::feed::CACHED_BYTES_MAX;
 use crate::transaction::keyspace::{Access, CoreKeys, Halt};
 use crate::transaction::publishing::deliver;
 use crate::transaction::rollback::reason_for_abort;
 use crate::transaction::step::{self, StepContext};
 use crate::transaction::{Phase, Transaction, place_of};
-use crate::{BoundedOutput, Engine, Outbox, quantum};
+use crate::{BoundedOutput, CACHED_BYTES_MAX, Engine, Outbox, quantum};
 use ringlane_coordinator::ClientRef;
 use ringlane_programs::{Executor, Finish, Keyspace, ProgramRequest, is_move};
 use ringlane_protocol::resp::{RespForm, RespQuery};
