@@ -313,7 +313,8 @@ impl Platform for MemoryPlatform {
     }
 
     fn wake_thread(&self, thread: usize) {
-        self.woken.fetch_or(1 << thread, Relaxed);
+        // A node of 64 cores also wakes a thread after theirs, which has no bit.
+        self.woken.fetch_or(1_u64.unbounded_shl(thread as u32), Relaxed);
     }
 
     fn take_sleeping_thread(&self, thread: usize) -> Option<RawFd> {
