@@ -58,6 +58,7 @@ fn a_lock_is_granted_once_under_ten_seconds_of_skew_which_is_reported() {
     for seconds in [-10, 10] {
         wrong.set_ahead_by(seconds);
         if seconds > 0 {
+            wait_for("a warning", || cluster.nodes[2].log().contains("s behind the cluster time"));
             cluster.nodes[2].kill();
             cluster.nodes[2].start();
             cluster.wait_ready();
@@ -67,7 +68,6 @@ fn a_lock_is_granted_once_under_ten_seconds_of_skew_which_is_reported() {
             skew_millis(&cluster.nodes[0], "n2").is_some_and(|it| it.abs_diff(seconds * 1000) < 500)
         });
     }
-    assert!(cluster.nodes[2].log().contains("s behind the cluster time"));
     let mut admin = Client::new(TcpStream::connect(cluster.nodes[0].admin_address()).unwrap());
     let metrics = http::ask(&mut admin, "GET /metrics", "", b"").body;
     let metric = "ringlane_cluster_clock_skew_seconds{node=\"n2\"}";
