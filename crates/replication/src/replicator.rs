@@ -722,10 +722,16 @@ impl Work {
         for group in self.groups.awake_mut() {
             group.limit_to(spare, cx);
             let rate = copy_rate(group, terms, cx).div_ceil(shares.max(1));
-            // Clients wait for a copy without which no quorum exists.
-            group.store_changes(group.is_open().then(|| rate.saturating_mul(shares_of(group))), cx);
+            let rate = rate.saturating_mul(shares_of(group));
+            group.store_changes((!is_copy_awaited(group)).then_some(rate), cx);
         }
     }
+}
+
+/// Whether clients may be waiting for a copy, because `group` has no quorum without it. A learner counts for none.
+fn is_copy_awaited(group: &Group) -> bool {
+    let mut receivers = group.around.copies.subscribers();
+    !group.is_open() && receivers.any(|node| group.succession.members().contains(&node))
 }
 
 /// The bytes per second that this node may send in all, as far as the copies of `group` are concerned. A receiver

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringlane_config::{ClusterConfig, Fsync};
 use ringlane_protocol::resp::RedisReply::{self, Number};
-use ringlane_simulation::Fault;
+use ringlane_simulation::{Fault, Simulation};
 
 use super::cluster::{Cluster, SECOND};
 use crate::commands::error_of;
@@ -61,6 +61,20 @@ fn the_rebalance_rate_of_a_joining_node_limits_its_copy() {
     };
     let [fast, slow] = [None, Some(1 << 20)].map(seconds_at);
     assert!(slow >= fast + 3, "{fast} s at the default, and {slow} s at 1 MiB a second");
+}
+
+#[test]
+fn a_joining_node_keeps_to_its_rate_while_the_new_groups_wait_for_their_disks() {
+    let mut cluster = Cluster::form(1, Cluster::shape(3, 1).with_memory(64 << 20).with_disk());
+    cluster.call_all(0, (0..600).map(|key| format!("SETRANGE {key} 40000 x")));
+    cluster.simulation.shape.config.cluster.as_mut().unwrap().rebalance_bytes_per_second = 1 << 20;
+    (0..3).for_each(|node| _ = cluster.simulation.inject(Fault::SlowDisk(150), node, 60 * SECOND));
+    cluster.simulation.grow();
+    let copied = |it: &Simulation| Some(it.nodes[3].as_ref()?.log_status()?.copied_bytes);
+    cluster.simulation.wait_for("the copy begins", |it| copied(it) > Some(0)).unwrap();
+    cluster.simulation.pass(SECOND);
+    // The first part of each group leaves at once.
+    assert!(copied(&cluster.simulation) < Some(4 << 20), "{:?}", copied(&cluster.simulation));
 }
 
 #[test]
