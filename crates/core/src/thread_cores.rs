@@ -314,7 +314,9 @@ impl ThreadCores {
         if self.node.logs_changes && mem::take(&mut self.has_shared_writes) {
             let mut cores = self.running.clone().peekable();
             let mut opened = 1;
-            self.borrower.log(&mut opened);
+            if let Some(own) = cores.peek().and_then(|number| self.members[*number].as_mut()) {
+                self.borrower.log(&mut own.core, &mut opened);
+            }
             while let Some(number) = cores.next() {
                 opened -= i32::from(cores.peek().is_none());
                 let core = self.core_mut(number);

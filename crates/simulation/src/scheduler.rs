@@ -288,7 +288,7 @@ impl Simulation {
                 // The other threads stand for those that are amid a turn.
                 let lends = |other: &usize| {
                     *other != thread
-                        && !self.shape.is_cluster()
+                        && (!self.shape.is_cluster() || self.shape.has_leader())
                         && self.random.random_bool(self.shape.lending_chance)
                 };
                 let lenders = Vec::from_iter((0..threads).filter(lends));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ringlane_protocol::resp::RedisReply::{self, Nothing, Number};
 use ringlane_shard::Eviction;
 use ringlane_simulation::{Connection, Fault, Shape, Simulation};
+use ringlane_types::key::Key;
 use ringlane_types::scan_cursor::KeyCursor;
 
 use super::group::Group;
@@ -64,6 +65,39 @@ fn a_leader_that_is_cut_off_reveals_nothing_and_takes_its_writes_back() {
     assert_eq!(group.call("GET other"), Nothing);
     let after = group.status(0);
     assert_eq!((after.full_copies, after.partial_copies), (before.full_copies, 1));
+}
+
+#[test]
+fn a_transaction_on_borrowed_cores_sends_no_message_and_is_hidden_until_its_commit() {
+    let mut group = form(Shape { lending_chance: 1.0, ..Group::shape(3, 3) });
+    let engine = group.simulation.node(0).core_mut(0).engine();
+    let [one, other] = [0, 2].map(|core| {
+        let mut keys = (0..).map(|number| format!("key{number}"));
+        keys.find(|key| engine.core_of(Key::from(key.as_bytes())) == core).unwrap()
+    });
+    let script = "redis.call('incr',KEYS[1]);return(redis.call('incr',KEYS[2]))";
+    let call = format!("EVAL {script} 2 {one} {other}");
+    let batches = |group: &mut Group| group.simulation.node(0).core_mut(1).batches_sent();
+    let mut clients = [1, 2].map(|core| Connection::open(&mut group.simulation, 0, core).unwrap());
+    for count in 1..=20 {
+        assert_eq!(
+            clients[0].call(&mut group.simulation, &[words(&call)]).unwrap(),
+            [Number(count)]
+        );
+    }
+    // A heartbeat sends some too.
+    assert!(batches(&mut group) < 5, "{} batches", batches(&mut group));
+
+    // The lease still lasts when the owner of the key reads it.
+    group.simulation.inject(Fault::Partition, 0, 5 * SECOND);
+    for (client, command) in clients.iter().zip([call, format!("GET {other}")]) {
+        client.send(&group.simulation, &[words(&command)]);
+        group.simulation.pass(SECOND / 200);
+    }
+    group.simulation.pass(3 * SECOND);
+    assert_eq!(clients.each_mut().map(|it| it.receive(&group.simulation)), [None, None]);
+    assert_eq!(group.call(&format!("INCR {other}")), Number(21));
+    group.compare_replicas().unwrap();
 }
 
 #[test]

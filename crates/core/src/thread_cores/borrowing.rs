@@ -21,12 +21,12 @@ use std::time::Duration;
 use super::ThreadCores;
 use crate::lendable::LentCore;
 use crate::node::SharedNode;
+use crate::replication::store::single_core::heed_log;
 use crate::tracking::track_changes;
-use crate::turn::MAINTENANCE_PER_TURN;
+use crate::turn::{Core, MAINTENANCE_PER_TURN};
 use ringlane_engine::cluster::NoPeers;
 use ringlane_engine::{Engine, Loan};
 use ringlane_io::{CoreSet, IoRequest, Offer};
-use ringlane_journal::JournalLane;
 use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
 
@@ -42,8 +42,6 @@ pub(super) struct Borrower {
     batch: Option<CoreSet>,
     /// Whether the batch is still running, so that no further core may be borrowed.
     is_in_batch: bool,
-    /// Carries the borrowed cores' changes to the write-ahead log.
-    lane: JournalLane,
     loan_count: u64,
 }
 
@@ -77,7 +75,6 @@ impl Borrower {
             wanted: None,
             batch: None,
             is_in_batch: false,
-            lane: JournalLane::default(),
             loan_count: 0,
         }
     }
@@ -121,7 +118,9 @@ impl Borrower {
         if !is_current || node.is_stopping() {
             return false;
         }
-        if let Some(journal) = &node.journal {
+        if let Some(log) = &node.replication {
+            heed_log(&mut core.engine, false, log);
+        } else if let Some(journal) = &node.journal {
             if journal.is_failing() || journal.is_overrun() {
                 return false;
             }
@@ -148,13 +147,13 @@ impl Borrower {
         self.wanted.get_or_insert_with(|| self.batch.clone().unwrap_or_default()).insert(core);
     }
 
-    /// Hands the borrowed cores' changes to the log. The first hand-over counts the `opened` transactions.
-    pub(super) fn log(&mut self, opened: &mut i32) {
-        let Some(journal) = &self.node.journal else { return };
+    /// Has an `own` core hand the borrowed cores' changes to the log. The first hand-over counts the `opened`
+    /// transactions.
+    pub(super) fn log(&mut self, own: &mut Core, opened: &mut i32) {
         for &number in &self.borrowed {
             if let Some(Borrowed { core, is_written: true, .. }) = &mut self.loans[number] {
                 core.engine.open_in_journal(mem::take(opened));
-                core.engine.end_journal_turn(core.now, |it| journal.append(&mut self.lane, it));
+                own.append_for(core);
             }
         }
     }
@@ -179,7 +178,7 @@ impl ThreadCores {
     /// but waiting may be done in between. The thread `is_idle` if it knows of no further work.
     #[inline]
     pub fn lend(&mut self, is_idle: bool, kept: &CoreSet) {
-        if self.moves.member_count() < self.members.len() && self.node.config.cluster.is_none() {
+        if self.moves.member_count() < self.members.len() {
             self.lend_members(if is_idle { Offer::Idle } else { Offer::Brief }, kept);
         }
     }

@@ -21,6 +21,7 @@ use std::time::Duration;
 use super::Core;
 use crate::clients::Clients;
 use crate::context::CoreContext;
+use crate::lendable::LentCore;
 use crate::node::shared_journal::SharedJournal;
 use ringlane_config::Fsync;
 use ringlane_journal::JournalLane;
@@ -119,7 +120,18 @@ impl Core {
         } else if let Some(it) = &mut self.replicating
             && let Some(log) = it.log.as_mut().and_then(|it| it.single())
         {
-            log.hand_over(&mut self.core.context(), &it.shared);
+            let CoreContext { engine, now, .. } = self.core.context();
+            log.hand_over(engine, now, &it.shared);
+        }
+    }
+
+    /// Hands the records of a borrowed core to the log.
+    pub(crate) fn append_for(&mut self, LentCore { engine, now, .. }: &mut LentCore) {
+        if let Some(CoreJournal { shared, lane, .. }) = &mut self.journal {
+            engine.end_journal_turn(*now, |turn| shared.append(lane, turn));
+        } else if let Some(it) = &mut self.replicating {
+            let log = it.log.as_mut().and_then(|it| it.single());
+            log.expect("all cores lead before one is lent").hand_over(engine, *now, &it.shared);
         }
     }
 

@@ -6,10 +6,13 @@ use crate::outbound::{Neighbours, Outbound};
 use ringlane_engine::Sequencer;
 
 impl Core {
-    /// Gives up the parts that other threads can borrow, unless each request needs the rest of the core.
+    /// Gives up the parts that other threads can borrow, unless each request needs the rest of the core. In a
+    /// store, only a core that admits requests does so. No core of that node can be sealed meanwhile.
     pub(crate) fn lend(&mut self) -> Option<LentCore> {
         let engine = self.engine();
-        (engine.allows_shortcut() && !engine.has_backed_keys()).then(|| LentCore {
+        let may_lend =
+            engine.allows_shortcut() && !engine.has_backed_keys() && !engine.is_follower();
+        may_lend.then(|| LentCore {
             now: self.now(),
             settings_news: self.core.view().settings_news(),
             engine: self.core.lend_engine(),

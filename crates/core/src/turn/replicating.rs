@@ -262,7 +262,8 @@ impl Core {
         else {
             return;
         };
-        log.hand_over(&mut self.core.context(), shared);
+        let CoreContext { engine, now, .. } = self.core.context();
+        log.hand_over(engine, now, shared);
         self.core.count_replicas(log.commits());
         if self.core.engine().is_follower() {
             self.core.restart_waits(&mut self.mesh);

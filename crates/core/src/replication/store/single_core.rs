@@ -79,8 +79,7 @@ impl SingleCore {
     }
 
     pub(crate) fn instruct(&mut self, engine: &mut Engine, shared: &SharedReplication) {
-        engine.heed_journal(self.role >= Role::Sealing, shared.holders.load(SeqCst) > 0);
-        engine.limit_logged_bytes(shared.transaction_bytes_max());
+        heed_log(engine, self.role >= Role::Sealing, shared);
         if self.role >= Role::Sealed {
             let time = shared.log_time();
             self.time = self.time.max(time);
@@ -222,16 +221,22 @@ impl SingleCore {
         }
     }
 
-    /// Reports the changes so far. This must precede any output to clients or other cores.
-    pub(crate) fn hand_over(&mut self, cx: &mut CoreContext<'_>, shared: &SharedReplication) {
+    /// Reports the changes of an `engine`, which is this core's or a borrowed one. They are committed with this
+    /// core's turn. This must precede any output to clients or other cores.
+    pub(crate) fn hand_over(
+        &mut self,
+        engine: &mut Engine,
+        now: Instant,
+        shared: &SharedReplication,
+    ) {
         let mut records = Vec::new();
         let mut next_version = 0;
         let mut opened = None;
-        cx.engine.shard_mut().take_journal_records(|taken, version| {
+        engine.shard_mut().take_journal_records(|taken, version| {
             records = if taken.len() > KEPT_BYTES { mem::take(taken) } else { taken.clone() };
             next_version = version;
         });
-        cx.engine.end_journal_turn(cx.now, |turn| {
+        engine.end_journal_turn(now, |turn| {
             assert!(turn.records.is_empty(), "RecordsReachLog: the records have been taken");
             turn.layout.into_iter().for_each(|it| JournalRecord::Layout(*it).put(&mut records));
             opened = Some(turn.opened);
@@ -240,7 +245,7 @@ impl SingleCore {
             return;
         }
         shared.report_led(
-            self.core,
+            engine.config().core,
             GROUP,
             LeaderReport::Changes { records, next_version, opened: opened.unwrap_or(0) },
         );
@@ -287,7 +292,7 @@ impl SingleCore {
         sending: &mut Sending,
         cores: &mut Cores<'_>,
     ) -> bool {
-        self.hand_over(cx, cores.shared);
+        self.hand_over(cx.engine, cx.now, cores.shared);
         self.report_time(cx, cores.shared);
         self.demands.review(&mut self.commits, sending, cx);
         let counted = self.commits.report_counting(&cores.shared.counting_cores);
@@ -335,6 +340,12 @@ impl SingleCore {
         }
         cores.report(self.core, Report::Led(GROUP, LeaderReport::Done));
     }
+}
+
+/// Applies the state of the log to the transactions of an `engine`, which `refuses` all writes or none.
+pub(crate) fn heed_log(engine: &mut Engine, refuses: bool, shared: &SharedReplication) {
+    engine.heed_journal(refuses, shared.holders.load(SeqCst) > 0);
+    engine.limit_logged_bytes(shared.transaction_bytes_max());
 }
 
 /// Returns whether no connection `is_busy` any more. From the uptime `until` on, it closes those that are.
