@@ -44,7 +44,7 @@ pub(crate) struct MultiKey<'b> {
 }
 
 impl<'b> MultiKey<'b> {
-    pub(crate) fn writes(self) -> bool {
+    fn writes(self) -> bool {
         self.command.spec().command.access > Access::Read
     }
 
@@ -56,7 +56,7 @@ impl<'b> MultiKey<'b> {
         let mut rest = self.arguments;
         std::iter::from_fn(move || {
             let bytes = rest.next()?;
-            (self.command == RespCommand::MSet).then(|| rest.next());
+            (self.arguments_per_key() == 2).then(|| rest.next());
             Some(Key { database, bytes })
         })
     }
@@ -152,11 +152,7 @@ impl Engine {
     }
 
     /// The cores of a command's keys, with repetitions. On a small node, listing all cores is cheaper.
-    pub(crate) fn cores_of(
-        &self,
-        asked: MultiKey<'_>,
-        database: Database,
-    ) -> impl Iterator<Item = u32> {
+    fn cores_of(&self, asked: MultiKey<'_>, database: Database) -> impl Iterator<Item = u32> {
         let count = self.router.config().core_count;
         let lists_all = count <= asked.count.max(FEW_CORES);
         let keys = asked.keys(database).take(if lists_all { 0 } else { usize::MAX });
