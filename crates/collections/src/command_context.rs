@@ -90,6 +90,7 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
     }
 
     /// Returns the next argument, which is required.
+    #[inline]
     pub(crate) fn argument(&mut self) -> Result<&'b [u8], Refusal> {
         self.arguments.next().ok_or(SYNTAX)
     }

@@ -17,7 +17,7 @@ pub(crate) enum Layout {
     Field,
     /// A score and a string, ordered by both.
     Ranked,
-    /// A string and its score, placed by the hash of the string.
+    /// A string or its [hash](stored_hash), and its score. It is placed by that hash.
     Scored,
     /// A sorted integer of this many bytes; only in the packed form.
     Integer(u8),
@@ -28,6 +28,8 @@ const LONG: u8 = 0xfe;
 /// Marks a longer string. Three length bytes follow, then a byte with [`TIMED`] and the length's
 /// highest bits.
 const LONGEST: u8 = 0xff;
+/// Marks the six bytes of a hash that stands for a long member. A string of that length has a shorter prefix.
+const ABBREVIATION: [u8; 3] = [LONG, 6, 0];
 /// The string is the value of a field, and begins with its deadline.
 const TIMED: u8 = 1;
 /// Bytes of the longest prefix, which a string with a deadline always has.
@@ -254,6 +256,53 @@ pub(crate) fn push_value(to: &mut Vec<u8>, value: &[u8], deadline: Option<u64>) 
     to.extend_from_slice(value);
 }
 
+/// Appends a 48-bit `hash` in place of its name.
+pub(crate) fn push_abbreviation(to: &mut Vec<u8>, hash: u64) {
+    to.extend_from_slice(&ABBREVIATION);
+    to.extend_from_slice(&hash.to_le_bytes()[..6]);
+}
+
+/// The hash with which `bytes` begin, unless they begin with a name.
+#[inline]
+pub(crate) fn stored_hash(bytes: &[u8]) -> Option<u64> {
+    let &[a, b, c, d, e, f] = bytes.strip_prefix(&ABBREVIATION)?.first_chunk()?;
+    Some(u64::from_le_bytes([a, b, c, d, e, f, 0, 0]))
+}
+
+/// Skips the leading `Ranked` elements that have a short member and a score below `bound`. Returns their count and
+/// total length.
+#[inline]
+pub(crate) fn pass_lower(bytes: &[u8], bound: f64) -> (usize, usize) {
+    let mut count = 0;
+    let mut rest = bytes;
+    while let Some((head, tail)) = rest.split_first_chunk::<{ SCORE_BYTES + 1 }>()
+        && score(head) < bound
+        && head[SCORE_BYTES] < LONG
+    {
+        rest = &tail[head[SCORE_BYTES].into()..];
+        count += 1;
+    }
+    (count, bytes.len() - rest.len())
+}
+
+/// The length of the `Scored` elements before the first that `is_sought`, which no other stored `hash` is.
+#[inline]
+pub(crate) fn pass_others(bytes: &[u8], hash: u64, is_sought: impl Fn(&[u8]) -> bool) -> usize {
+    const ENTRY_BYTES: usize = ABBREVIATION.len() + 6 + SCORE_BYTES;
+    let mut rest = bytes;
+    loop {
+        while let Some((entry, tail)) = rest.split_first_chunk::<ENTRY_BYTES>()
+            && stored_hash(entry).is_some_and(|other| other != hash)
+        {
+            rest = tail;
+        }
+        if rest.is_empty() || is_sought(rest) {
+            return bytes.len() - rest.len();
+        }
+        rest = &rest[Layout::Scored.element_bytes(rest)..];
+    }
+}
+
 /// Appends a `Ranked` element.
 pub(crate) fn push_ranked(to: &mut Vec<u8>, score: f64, name: &[u8]) {
     to.extend_from_slice(&score.to_le_bytes());
@@ -304,16 +353,20 @@ pub(crate) fn stored_bytes(length: usize) -> usize {
 }
 
 /// Adds a string.
+#[inline]
 pub(crate) fn push_string(to: &mut Vec<u8>, string: &[u8]) {
     match string.len() {
         length if length < LONG as usize => to.push(length as u8),
-        length if length <= u16::MAX as usize => {
-            to.push(LONG);
-            to.extend_from_slice(&(length as u16).to_le_bytes());
-        }
-        length => push_longest(to, length, 0),
+        length => push_long_prefix(to, length),
     }
     to.extend_from_slice(string);
+}
+
+#[inline(never)]
+fn push_long_prefix(to: &mut Vec<u8>, length: usize) {
+    let Ok(length) = u16::try_from(length) else { return push_longest(to, length, 0) };
+    to.push(LONG);
+    to.extend_from_slice(&length.to_le_bytes());
 }
 
 /// The score with which `bytes` begin.

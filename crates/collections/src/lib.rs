@@ -198,6 +198,17 @@ impl Collection {
         beginning.get(start..end)
     }
 
+    /// Like [`Collection::list_end`], for the packed form of a list.
+    pub fn packed_list_end(packed: &[u8], is_first: bool) -> Option<&[u8]> {
+        let elements = packed.get(layout::COUNT_BYTES..).filter(|it| !it.is_empty())?;
+        Some(match Even::of(packed) {
+            Some(even) if is_first => &elements[..even.first],
+            Some(even) => &elements[elements.len() - even.first..],
+            None if is_first => layout::text(elements),
+            None => layout::text(&elements[layout::listed_before(elements, elements.len())..]),
+        })
+    }
+
     /// Number of the elements of a packed form.
     pub fn packed_count(packed: &[u8]) -> usize {
         let reported = || PackedForm::of(packed).map_or(0, |(_, count)| count);

@@ -77,6 +77,16 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             self.reply.null();
             return Ok(());
         }
+        if wanted.is_none() && self.collection.is_packed() {
+            let list = &self.collection.elements;
+            let found = list.find_packed_end(from_front);
+            reply_text(&mut self.reply, list.get(&found, self.memory));
+            if self.may_remove_replied() {
+                self.collection.elements.remove(&found, self.memory);
+                self.has_changed = true;
+            }
+            return Ok(());
+        }
         let count = wanted.unwrap_or(1).min(length);
         if wanted.is_some() {
             self.reply.list(count);

@@ -8,7 +8,7 @@ use crate::command_context::{
 use crate::layout::{is_live, member, score, string, value};
 use crate::memory::Memory;
 use crate::scores::written;
-use crate::sequence::Reading;
+use crate::sequence::{Reading, ScanStep};
 use crate::{Collection, CollectionContext};
 use ringlane_types::ValueType;
 use ringlane_types::call::integer;
@@ -178,9 +178,10 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         };
         let Self { collection, memory, context, now, .. } = self;
         // Short elements grow when encoded in a reply, and the last block may be large.
-        let step = (count.min(SCANNED_MAX), context.reply_bytes_max / 16, context.seed);
+        let bytes_max = context.reply_bytes_max / 16;
+        let step = ScanStep { count: count.min(SCANNED_MAX), bytes_max, seed: context.seed };
         let is_ranking = value_type == ValueType::SortedSet;
-        let next = if is_ranking && is_scanned_whole(collection, context, step.1) {
+        let next = if is_ranking && is_scanned_whole(collection, context, bytes_max) {
             collection.elements.visit(0, *memory, |element| {
                 visit(member(element), &mut |reply| {
                     reply.bytes(written(score(element)).as_bytes())
@@ -188,6 +189,10 @@ impl<M: Memory> CommandContext<'_, '_, M> {
                 true
             });
             0
+        } else if is_ranking && collection.has_abbreviations() {
+            collection.scan_abbreviated(cursor, step, *memory, |name, score| {
+                visit(name, &mut |reply| reply.bytes(written(score).as_bytes()));
+            })
         } else {
             let elements = if is_ranking { &collection.scores } else { &collection.elements };
             elements.scan(reading_of(value_type, with_more), cursor, step, *memory, |element| {

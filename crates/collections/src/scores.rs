@@ -57,10 +57,13 @@ pub(crate) fn reply_score(reply: &mut DataWriter<'_>, score: f64) {
 }
 
 /// Parses a score. Returns `None` if the text is not a number.
+#[inline]
 pub fn read(text: &[u8]) -> Option<f64> {
-    if let Some(whole) = integer(text) {
-        return Some(whole as f64);
-    }
+    integer(text).map(|whole| whole as f64).or_else(|| read_decimal(text))
+}
+
+#[inline(never)]
+fn read_decimal(text: &[u8]) -> Option<f64> {
     let is_number = text.first().is_some_and(|first| !first.is_ascii_whitespace());
     let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     // As with strtod, a number that overflows or underflows is out of range.

@@ -11,7 +11,9 @@ use ringlane_types::PackedForm;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{Block, Blocks, Place};
-use crate::layout::{COUNT_BYTES, Layout, deadline, listed_before, score, text};
+use crate::layout::{
+    COUNT_BYTES, Layout, deadline, listed_before, pass_lower, pass_others, score, stored_hash, text,
+};
 use crate::memory::{BEGINNING_BYTES, Memory, NoMemory};
 use fixed_width::Even;
 
@@ -84,10 +86,34 @@ pub(crate) fn hash(name: &[u8], seed: u64) -> u64 {
     xxh3_64_with_seed(name, seed) >> 16
 }
 
+/// The hash by which an element is placed.
+#[inline]
+fn hash_of(element: &[u8], seed: u64) -> u64 {
+    stored_hash(element).unwrap_or_else(|| hash(text(element), seed))
+}
+
+/// The position of an element in a scan.
+#[inline]
+pub(crate) fn position_of(element: &[u8], seed: u64) -> u32 {
+    (hash_of(element, seed) >> POSITION_SHIFT) as u32
+}
+
+/// How much one call of a scan visits, and the seed that orders its elements.
+#[derive(Clone, Copy)]
+pub(crate) struct ScanStep {
+    pub(crate) count: usize,
+    pub(crate) bytes_max: usize,
+    pub(crate) seed: u64,
+}
+
 /// Replaces a `range` of `bytes` with `new`.
 #[inline]
 fn splice_bytes(bytes: &mut Vec<u8>, Range { start, end }: Range<usize>, new: &[u8]) {
     let used = bytes.len();
+    if end == used {
+        bytes.truncate(start);
+        return bytes.extend_from_slice(new);
+    }
     let length = used + new.len() - (end - start);
     bytes.resize(length.max(used), 0);
     bytes.copy_within(end..used, start + new.len());
@@ -123,6 +149,7 @@ impl Sequence {
     }
 
     /// Replaces the contents with `packed`, in the current layout.
+    #[inline]
     pub(crate) fn load_packed(&mut self, packed: &[u8]) {
         assert!(self.is_packed(), "blocks have an owner");
         self.score_max = None;
@@ -292,10 +319,11 @@ impl Sequence {
     /// Finds a boundary in the order, and returns the number of elements before it in its block,
     /// and a cursor to it. `is_before` decides whether an element is before the boundary.
     /// `is_block_before` decides the same for a block's first element from the block's `order`, or
-    /// returns `None` if that is not enough.
+    /// returns `None` if that is not enough. All scores below `floor` are before the boundary.
     #[inline]
     pub(crate) fn locate(
         &self,
+        floor: f64,
         memory: &impl Memory,
         is_block_before: impl Fn(u64) -> Option<bool>,
         is_before: impl Fn(&[u8]) -> bool,
@@ -315,8 +343,25 @@ impl Sequence {
         }
         let bytes = self.elements(place, memory);
         memory.prefetch(bytes);
-        let (count, at) = Layout::Ranked.pass(bytes, |_, element| is_before(element));
-        (count, Cursor { place, at })
+        let (lower, start) = pass_lower(bytes, floor);
+        let (count, length) = Layout::Ranked.pass(&bytes[start..], |_, element| is_before(element));
+        (lower + count, Cursor { place, at: start + length })
+    }
+
+    /// The bytes that begin with the element after a cursor. They may be only the beginning of a long one.
+    pub(crate) fn beginning_after<'m>(
+        &'m self,
+        Cursor { mut place, mut at }: Cursor,
+        memory: &'m impl Memory,
+    ) -> Option<&'m [u8]> {
+        if !self.is_packed() && at == self.blocks.get(place).bytes as usize {
+            place = self.blocks.next(place)?;
+            at = 0;
+        }
+        if self.is_long(place) {
+            return Some(memory.beginning(self.blocks.get(place).id));
+        }
+        Some(&self.elements(place, memory)[at..]).filter(|rest| !rest.is_empty())
     }
 
     /// Returns the index of the first element of a sorted list for which `is_before` is false, and
@@ -473,7 +518,7 @@ impl Sequence {
         &self,
         reading: Reading,
         from: u32,
-        (count, bytes_max, seed): (usize, usize, u64),
+        ScanStep { count, bytes_max, seed }: ScanStep,
         memory: &impl Memory,
         mut visit: impl FnMut(&[u8]),
     ) -> u32 {
@@ -497,7 +542,7 @@ impl Sequence {
             while at < bytes.len() {
                 let element = abridged
                     .unwrap_or_else(|| &bytes[at..][..self.layout.element_bytes(&bytes[at..])]);
-                let position = (hash(text(element), seed) >> POSITION_SHIFT) as u32;
+                let position = position_of(element, seed);
                 if Some(position) == end {
                     withheld.push(element);
                 } else if position >= from {
@@ -586,7 +631,7 @@ impl Sequence {
             self.spread(memory)?;
         }
         self.is_text = self.is_text && text_search::is_text(element);
-        let hash = hash(text(element), seed);
+        let hash = hash_of(element, seed);
         let mut place = self.hashed_place(hash);
         while !self.has_capacity(place, element.len(), memory) {
             self.divide(place, (hash, element.len()), seed, memory)?;
@@ -624,6 +669,30 @@ impl Sequence {
         }?;
         let bytes = end - at;
         Some(Found { cursor: Cursor { place, at }, bytes })
+    }
+
+    /// The first `Scored` element that `is_sought` in the block for this `hash`, unless that block is one long element.
+    pub(crate) fn find_where(
+        &self,
+        hash: u64,
+        memory: &impl Memory,
+        is_sought: impl Fn(&[u8]) -> bool,
+    ) -> Option<Found> {
+        let place = if self.is_packed() { Place::default() } else { self.hashed_place(hash) };
+        let all = (!self.is_long(place)).then(|| self.elements(place, memory))?;
+        memory.prefetch(all);
+        let at = pass_others(all, hash, is_sought);
+        let bytes = (at < all.len()).then(|| Layout::Scored.element_bytes(&all[at..]))?;
+        Some(Found { cursor: Cursor { place, at }, bytes })
+    }
+
+    /// The first or last element of a packed list that has any.
+    #[inline]
+    pub(crate) fn find_packed_end(&self, is_first: bool) -> Found {
+        let all = &self.packed[COUNT_BYTES..];
+        let at = if is_first { 0 } else { listed_before(all, all.len()) };
+        let bytes = Layout::Listed.element_bytes(&all[at..]);
+        Found { cursor: Cursor { place: Place::default(), at }, bytes }
     }
 
     /// An element that was found.

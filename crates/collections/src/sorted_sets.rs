@@ -1,25 +1,23 @@
 //! Sorted-set commands (ZADD, ZINCRBY, ZRANGE, ZPOPMIN and others).
 //!
-//! Members are stored in score order. A set with many members stores them and their scores a second
-//! time, for lookup by name.
+//! Members are stored in score order. A set with many members also has a [`name_index`].
 
 use std::ops::Range;
 
-use crate::Collection;
 use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
-use crate::layout::{
-    Layout, SCORE_BYTES, are_equal, member, push_ranked, push_string, score, string,
-};
+use crate::layout::{SCORE_BYTES, are_equal, compare, member, push_ranked, score, stored_bytes};
 use crate::long_reply::{Shown, reply_member};
 use crate::memory::Memory;
 use crate::progress::{Pace, Removal};
 use crate::scores::{read, reply_score};
-use crate::sequence::{Found, Reading, hash};
+use crate::sequence::{Cursor, Reading, Sequence, hash};
+use name_index::Entry;
 use ranges::{Bound, By, Selection, between};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Arguments, KeyCommand};
 
 pub(crate) mod geo;
+mod name_index;
 pub(crate) mod ranges;
 
 const NO_FLOAT: Refusal = "ERR value is not a valid float";
@@ -27,26 +25,49 @@ const NO_NUMBER: Refusal = "ERR resulting score is not a number (NaN)";
 
 /// The size up to which a set may be searched for a name element by element.
 const UNINDEXED_BYTES_MAX: usize = 16 << 10;
-/// With shorter arguments, searching a new set for each member costs less than [`AddedNames`].
+/// With shorter arguments, searching a small set for each member costs less than [`Filling`].
 const FILL_BYTES_MIN: usize = 256;
+/// More members would leave too few bits of its filter clear.
+const FILLED_COUNT_MAX: usize = 512;
 
-impl Collection {
-    /// Whether a sorted set lists its members by name.
-    pub(crate) fn has_name_index(&self) -> bool {
-        self.scores.count() > 0
-    }
+/// What a command that adds many members knows of a small set, so that most need no search.
+struct Filling<'n> {
+    /// A Bloom filter of the names.
+    names: [u128; 32],
+    /// No member of the set follows this one. `None` unless the set was empty.
+    last: Option<(f64, &'n [u8])>,
 }
 
-/// A Bloom filter of the members that a command has added to a new set, so that most need no search.
-#[derive(Default)]
-struct AddedNames([u128; 32]);
+impl<'n> Filling<'n> {
+    /// `None` unless reading all of `set` costs less than searching it for the members of these `pairs`.
+    fn of(set: &Sequence, pairs: Arguments<'_>, seed: u64, memory: &impl Memory) -> Option<Self> {
+        let is_small = set.count() <= FILLED_COUNT_MAX && set.bytes() <= UNINDEXED_BYTES_MAX;
+        (pairs.0.len() > FILL_BYTES_MIN && is_small && { pairs }.nth(set.count() / 8).is_some())
+            .then_some(())?;
+        let last = (set.count() == 0).then_some((f64::NEG_INFINITY, &[][..]));
+        let mut filling = Self { names: [0; 32], last };
+        set.visit(0, memory, |element| {
+            filling.is_surely_new(hash(member(element), seed));
+            true
+        });
+        Some(filling)
+    }
 
-impl AddedNames {
     /// Adds the name with this hash. False if it may have been added before.
     fn is_surely_new(&mut self, hash: u64) -> bool {
-        let word = &mut self.0[(hash >> 7) as usize % 32];
+        let word = &mut self.names[(hash >> 7) as usize % 32];
         let bit = 1 << (hash % 128);
         std::mem::replace(word, *word | bit) & bit == 0
+    }
+
+    /// Adds a member. True if it follows all earlier ones.
+    fn is_last(&mut self, score: f64, name: &'n [u8]) -> bool {
+        let Some(last) = &mut self.last else { return false };
+        let is_last = score > last.0 || compare((score, name), *last).is_gt();
+        if is_last {
+            *last = (score, name);
+        }
+        is_last
     }
 }
 
@@ -88,8 +109,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     }
 
     /// Returns a member's score and its entry in the name index, if there is one.
-    fn find_member(&self, name: &[u8]) -> Option<(f64, Option<Found>)> {
-        let (set, scores) = (&self.collection.elements, &self.collection.scores);
+    fn find_member(&self, name: &[u8]) -> Option<(f64, Option<Entry>)> {
+        let set = &self.collection.elements;
         if set.is_packed() {
             let found = set.find(name, self.context.seed, self.memory)?;
             return Some((score(set.get(&found, self.memory)), None));
@@ -102,25 +123,21 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             });
             return found;
         }
-        let found = scores.find(name, self.context.seed, self.memory)?;
-        let element = scores.get(&found, self.memory);
-        Some((score(&element[string(element).1..]), Some(found)))
-    }
-
-    /// Encodes a member's entry for the name index in the scratch buffer.
-    fn prepare_named(&mut self, name: &[u8], value: f64) {
-        self.element.clear();
-        push_string(&mut self.element, name);
-        self.element.extend_from_slice(&value.to_le_bytes());
+        let entry = self.collection.find_entry(name, self.context.seed, self.memory)?;
+        Some((entry.score, Some(entry)))
     }
 
     /// Inserts a member into the score order.
     fn insert_ranked(&mut self, name: &[u8], value: f64) -> Outcome {
+        let cursor = Bound::Member(value, name).locate(&self.collection.elements, self.memory);
+        self.insert_at(cursor, name, value)
+    }
+
+    #[inline]
+    fn insert_at(&mut self, cursor: Cursor, name: &[u8], value: f64) -> Outcome {
         self.element.clear();
         push_ranked(&mut self.element, value, name);
-        let set = &mut self.collection.elements;
-        let cursor = Bound::Member(value, name).locate(set, self.memory);
-        set.insert(cursor, &self.element, self.memory)?;
+        self.collection.elements.insert(cursor, &self.element, self.memory)?;
         self.has_changed = true;
         Ok(())
     }
@@ -132,43 +149,29 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.has_changed = true;
     }
 
-    /// Adds a member that the set does not have.
-    fn insert_member(&mut self, name: &[u8], value: f64) -> Outcome {
+    /// Adds a member that the set does not have. A small set needs no search if it is known to be the `last`.
+    fn insert_member(&mut self, name: &[u8], value: f64, is_last: bool) -> Outcome {
         self.check(name)?;
-        self.prepare_named(name, value);
         if self.collection.has_name_index() {
             return self.insert_indexed(name, value);
         }
-        let (set, thresholds) = (&mut self.collection.elements, &self.context.thresholds);
-        let (count, bytes) = (set.count() + 1, set.bytes() + self.element.len());
+        let set = &mut self.collection.elements;
+        let thresholds = &self.context.thresholds;
+        let count = set.count() + 1;
+        let bytes = set.bytes() + SCORE_BYTES + stored_bytes(name.len());
         if set.is_packed() && !thresholds.allow(ValueType::SortedSet, count, name.len()) {
             set.spread(self.memory)?;
         }
-        if count <= thresholds.zset_entries as usize && bytes <= UNINDEXED_BYTES_MAX {
-            return self.insert_ranked(name, value);
+        if count > thresholds.zset_entries as usize || bytes > UNINDEXED_BYTES_MAX {
+            return (self.build_name_index().and_then(|()| self.insert_indexed(name, value)))
+                .inspect_err(|_| self.collection.scores.clear(self.memory));
         }
-        (self.build_name_index().and_then(|()| self.insert_indexed(name, value)))
-            .inspect_err(|_| self.collection.scores.clear(self.memory))
+        let end = set.end();
+        if is_last { self.insert_at(end, name, value) } else { self.insert_ranked(name, value) }
     }
 
-    /// Adds a member, whose entry for the name index is in the scratch buffer.
-    fn insert_indexed(&mut self, name: &[u8], value: f64) -> Outcome {
-        let seed = self.context.seed;
-        self.collection.scores.insert_hashed(&self.element, seed, self.memory)?;
-        self.insert_ranked(name, value).inspect_err(|_| {
-            let scores = &mut self.collection.scores;
-            let found = scores.find(name, seed, self.memory).expect("it was just listed");
-            scores.remove(&found, self.memory);
-        })
-    }
-
-    /// Gives a member another score.
-    fn move_member(
-        &mut self,
-        name: &[u8],
-        (old, listed): (f64, Option<Found>),
-        new: f64,
-    ) -> Outcome {
+    /// Gives a member of a set without an index another score.
+    fn move_ranked(&mut self, name: &[u8], old: f64, new: f64) -> Outcome {
         if self.collection.is_packed() {
             // Removing first frees space, so the set stays packed.
             self.remove_ranked_member(name, old);
@@ -176,43 +179,14 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         self.insert_ranked(name, new)?;
         self.remove_ranked_member(name, old);
-        let Some(listed) = listed else { return Ok(()) };
-        self.prepare_named(name, new);
-        Ok(self.collection.scores.replace(
-            &listed,
-            &self.element,
-            self.context.seed,
-            self.memory,
-        )?)
-    }
-
-    /// Lists all members by name. Only a set with blocks has such an index.
-    fn build_name_index(&mut self) -> Outcome {
-        let (set, scores) = (&mut self.collection.elements, &mut self.collection.scores);
-        if set.is_packed() {
-            set.spread(self.memory)?;
-        }
-        let mut all = Vec::with_capacity(set.bytes());
-        set.visit(0, self.memory, |element| {
-            all.extend_from_slice(&element[SCORE_BYTES..]);
-            all.extend_from_slice(&element[..SCORE_BYTES]);
-            true
-        });
-        // A packed index would live on the heap, where it has no label for a warm restart.
-        if self.memory.wants_labels() {
-            scores.spread(self.memory)?;
-        }
-        let seed = self.context.seed;
-        Ok(Layout::Scored
-            .elements(&all)
-            .try_for_each(|named| scores.insert_hashed(named, seed, self.memory))?)
+        Ok(())
     }
 
     /// Removes a member. False if the set lacks it.
     fn remove_member(&mut self, name: &[u8]) -> bool {
         let Some((score, listed)) = self.find_member(name) else { return false };
         self.remove_ranked_member(name, score);
-        listed.iter().for_each(|found| self.collection.scores.remove(found, self.memory));
+        listed.iter().for_each(|entry| self.remove_entry(entry));
         true
     }
 
@@ -220,20 +194,17 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         if range.is_empty() {
             return;
         }
-        let (set, scores) = (&mut self.collection.elements, &mut self.collection.scores);
-        if scores.count() > 0 {
-            let (mut names, mut left) = (Vec::new(), range.len());
-            set.visit(range.start, self.memory, |element| {
-                names.push(member(element).to_vec());
+        if self.collection.has_name_index() {
+            let mut removed = Vec::new();
+            let mut left = range.len();
+            self.collection.elements.visit(range.start, self.memory, |element| {
+                removed.extend_from_slice(element);
                 left -= 1;
                 left > 0
             });
-            for name in names {
-                let found = scores.find(&name, self.context.seed, self.memory);
-                scores.remove(&found.expect("each member is listed by name"), self.memory);
-            }
+            self.remove_entries(&removed);
         }
-        set.remove_range(range.start, range.len(), self.memory);
+        self.collection.elements.remove_range(range.start, range.len(), self.memory);
         self.has_changed = true;
     }
 
@@ -247,7 +218,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             if conditions.only_present {
                 return Ok(Scored::Refused);
             }
-            self.insert_member(name, given)?;
+            self.insert_member(name, given, false)?;
             return Ok(Scored::New(given));
         };
         let new = if conditions.adds { old + given } else { given };
@@ -263,7 +234,10 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         if new == old {
             return Ok(Scored::Same(new));
         }
-        self.move_member(name, (old, listed), new)?;
+        match listed {
+            Some(entry) => self.move_indexed(name, entry, new)?,
+            None => self.move_ranked(name, old, new)?,
+        }
         Ok(Scored::Changed(new))
     }
 
@@ -294,17 +268,17 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         }
         self.check_arguments()?;
         let (adds, mut last) = (conditions.adds, Scored::Refused);
-        let fills =
-            self.is_empty() && !conditions.only_present && self.arguments.0.len() > FILL_BYTES_MIN;
-        let mut added = fills.then(AddedNames::default);
+        let seed = self.context.seed;
+        let mut filling = match conditions.only_present {
+            true => None,
+            false => Filling::of(&self.collection.elements, self.arguments, seed, self.memory),
+        };
         let counted = self.for_arguments(|run| {
             let (score, name) = (run.argument()?, run.argument()?);
             let score = read(score).ok_or(NO_FLOAT)?;
-            last = if added
-                .as_mut()
-                .is_some_and(|it| it.is_surely_new(hash(name, run.context.seed)))
-            {
-                run.insert_member(name, score).map(|()| Scored::New(score))?
+            let is_last = filling.as_mut().is_some_and(|it| it.is_last(score, name));
+            last = if filling.as_mut().is_some_and(|it| it.is_surely_new(hash(name, seed))) {
+                run.insert_member(name, score, is_last).map(|()| Scored::New(score))?
             } else {
                 run.put_score(name, score, conditions)?
             };
@@ -443,10 +417,16 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 }
 
 /// Refuses a ZADD that would fail halfway.
-fn check_pairs(conditions: Conditions, pairs: Arguments<'_>) -> Outcome {
+fn check_pairs(conditions: Conditions, mut pairs: Arguments<'_>) -> Outcome {
     let Conditions { only_new, only_greater, only_less, adds, .. } = conditions;
-    let count = pairs.count();
-    if count == 0 || !count.is_multiple_of(2) {
+    let mut count = 0;
+    let mut are_scores = true;
+    while let Some(score) = pairs.next() {
+        pairs.next().ok_or(SYNTAX)?;
+        are_scores &= read(score).is_some();
+        count += 1;
+    }
+    if count == 0 {
         return Err(SYNTAX);
     }
     if conditions.contradict() {
@@ -455,11 +435,8 @@ fn check_pairs(conditions: Conditions, pairs: Arguments<'_>) -> Outcome {
     if (only_new && (only_greater || only_less)) || (only_greater && only_less) {
         return Err("ERR GT, LT, and/or NX options at the same time are not compatible");
     }
-    if adds && count > 2 {
+    if adds && count > 1 {
         return Err("ERR INCR option supports a single increment-element pair");
     }
-    if { pairs }.step_by(2).any(|score| read(score).is_none()) {
-        return Err(NO_FLOAT);
-    }
-    Ok(())
+    if are_scores { Ok(()) } else { Err(NO_FLOAT) }
 }

@@ -9,6 +9,7 @@ mod compactness;
 mod groups;
 mod insertion_order;
 mod long_elements;
+mod name_index;
 mod polygons;
 
 /// A collection with memory of its own.

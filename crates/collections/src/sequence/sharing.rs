@@ -3,9 +3,8 @@
 //! Blocks that are only ever halved are two thirds full, and hashed blocks are all halved at about
 //! the same time. Sharing with neighbours fills blocks to six sevenths.
 
-use super::{BLOCK_BYTES, Cursor, Sequence, hash};
+use super::{BLOCK_BYTES, Cursor, Sequence, hash_of};
 use crate::blocks::Place;
-use crate::layout::text;
 use crate::memory::Memory;
 
 /// The least free space in a neighbour that justifies moving elements.
@@ -104,7 +103,7 @@ impl Sequence {
         let mut rest = self.elements(place, memory);
         while !rest.is_empty() {
             let bytes = self.layout.element_bytes(rest);
-            elements.push((hash(text(rest), seed), bytes));
+            elements.push((hash_of(rest, seed), bytes));
             rest = &rest[bytes..];
         }
         elements

@@ -96,6 +96,7 @@ proptest! {
             let (value, name) = (f64::from(value % 9), format!("{:03}", name % 900).into_bytes());
             let order = crate::layout::score_order(value);
             let (within, cursor) = sequence.locate(
+                value,
                 &memory,
                 |block| (block != order).then_some(block < order),
                 |element| compare((score(element), text(&element[8..])), (value, &name)).is_lt(),

@@ -55,7 +55,7 @@ impl Bound<'_> {
             Ordering::Equal => None,
             other => Some(other == Ordering::Less),
         };
-        set.locate(memory, is_block_before, |it| score(it) < value || self.is_behind(it))
+        set.locate(value, memory, is_block_before, |it| score(it) < value || self.is_behind(it))
     }
 
     /// Like `rank`, by binary search. With differing scores, names are unordered and the result is

@@ -28,7 +28,7 @@ fn a_sorted_set_gets_an_index_only_with_many_members() {
     assert!(set.ask(ZScan, "0").starts_with("*2 0 *256 "));
 
     let used = set.memory.used();
-    set.memory.left = 3;
+    set.memory.left = 1;
     assert!(set.ask(ZAdd, "1 new").starts_with("-OOM"));
     assert_eq!((set.collection.has_name_index(), set.memory.used()), (false, used));
     set.memory.left = usize::MAX;
