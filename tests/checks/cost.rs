@@ -57,8 +57,12 @@ enum Dimension {
     /// Its destination, the larger operand of an intersection, the other consumers and groups of its
     /// stream, or the other subscribers of its channel.
     Neighbours,
+    /// One element of its collections, which it does not name.
+    LongElement,
     /// The other keys, clients and channels of the node.
     Node,
+    /// The same, while the command's own database has only a few keys.
+    OtherDatabases,
 }
 
 impl Meter {
@@ -77,7 +81,9 @@ impl Meter {
         let cause = match dimension {
             Dimension::Value => "the value",
             Dimension::Neighbours => "the neighbours",
+            Dimension::LongElement => "an element that is not named",
             Dimension::Node => "the rest of the node",
+            Dimension::OtherDatabases => "the other databases",
         };
         format!("{cost} grow with {cause}")
     }
@@ -126,7 +132,8 @@ impl Cost {
     }
 
     fn measure(&self, probe: &Probe, scale: usize, reuse: Reuse) -> Measurement {
-        let node_scale = (probe.dimension == Dimension::Node).then_some(scale);
+        let node_scale =
+            matches!(probe.dimension, Dimension::Node | Dimension::OtherDatabases).then_some(scale);
         // A panic drops the fixture.
         let kept = self.fixtures.borrow_mut().remove(&node_scale);
         let mut fixture = kept.unwrap_or_else(|| Fixture::new(self.meter, node_scale.unwrap_or(1)));
@@ -203,10 +210,16 @@ impl Check for Cost {
         if self.meter != Meter::Instructions && steps[0].may_write() {
             steps.extend(Probe::draw_all(row, random));
         }
+        if self.meter != Meter::Instructions {
+            // A command passes these without logging or sending anything.
+            steps.retain(|it| {
+                !matches!(it.dimension, Dimension::LongElement | Dimension::OtherDatabases)
+            });
+        }
         // Whole large values are slow under callgrind, so only long runs look for quadratic work.
         if self.meter == Meter::Instructions && ringlane_seeded::cases(true, false) {
             steps.retain(|probe| {
-                probe.dimension != Dimension::Value
+                !matches!(probe.dimension, Dimension::Value | Dimension::LongElement)
                     || Complexity::of(probe, self.meter) != Complexity::Linear
             });
         }

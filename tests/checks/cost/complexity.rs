@@ -3,7 +3,7 @@
 //! The instructions follow the complexities that Redis documents. The log may grow only with what a
 //! command changes. The links between nodes may also carry what it returns or combines.
 
-use super::Dimension::{self, Neighbours, Node, Value};
+use super::Dimension::{self, LongElement, Neighbours, Node, Value};
 use super::Meter::{self, Instructions, Logged, Replicated};
 use super::probe::Probe;
 
@@ -72,9 +72,17 @@ const RULES: &[Rule] = &[
     Rule {
         complexity: Complexity::Linear,
         dimension: Neighbours,
-        meters: &[Instructions, Logged, Replicated],
+        meters: &[Logged, Replicated],
         commands: "XDELEX+DELREF XDELEX+ACKED XACKDEL+DELREF XACKDEL+ACKED XADD+DELREF XADD+ACKED \
             XTRIM+DELREF XTRIM+ACKED",
+    },
+    // They compare, store or free all elements.
+    Rule {
+        complexity: Complexity::Linear,
+        dimension: LongElement,
+        meters: &[Instructions],
+        commands: "COPY SORT SORT_RO SINTER SINTERCARD SUNION SDIFF ZINTER ZINTERCARD ZUNION ZDIFF \
+            SINTERSTORE SUNIONSTORE SDIFFSTORE ZINTERSTORE ZUNIONSTORE ZDIFFSTORE ZRANGESTORE",
     },
     // The destination is one of its operands.
     Rule {
@@ -112,7 +120,9 @@ impl Complexity {
                 && rule.commands.contains(probe.command.name())
                 && rule.commands.split(' ').any(matches)
         });
-        rule.map_or(Self::Logarithmic, |rule| rule.complexity)
+        // Any command may happen to return a long element.
+        let usual = if probe.dimension == LongElement { Self::Selected } else { Self::Logarithmic };
+        rule.map_or(usual, |rule| rule.complexity)
     }
 }
 

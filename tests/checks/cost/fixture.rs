@@ -15,6 +15,8 @@ use crate::commands::{KeyType, Vocabulary, Words, error_of, words};
 const MEMORY_BYTES: u64 = 128 << 20;
 /// The other consumers of a small stream. It has a fifth as many other groups.
 const CONSUMERS: usize = 10;
+/// The length of a long element at the small size. At the large one, it lies in several chunks.
+const LONG_ELEMENT_BYTES: usize = 20_000;
 /// A write that lengthens a string is measured this often, after a first one that may reserve space.
 const GROWING_WRITES: u64 = 4;
 /// A command without keys and without a reply after this time has none.
@@ -165,7 +167,7 @@ impl Fixture {
 
     /// The commands that create a key.
     fn fill(&self, key: &str, content: Content) -> Vec<Words> {
-        let Content { key_type, scale, consumer_scale } = content;
+        let Content { key_type, scale, consumer_scale, element_scale } = content;
         if key_type == KeyType::String {
             // One instruction copies many bytes, so only a longer string makes a copy stand out.
             let stretch = if self.meter == Meter::Instructions { 8 } else { 1 };
@@ -173,6 +175,19 @@ impl Fixture {
             return vec![words(&format!("SETRANGE {key} {last} x"))];
         }
         let mut commands = vocabulary(scale).fill(key_type, key);
+        if element_scale > 0 {
+            let middle = ELEMENTS / 2;
+            let addition = match key_type {
+                KeyType::List => format!("LSET {key} {middle}"),
+                KeyType::Set => format!("SADD {key}"),
+                KeyType::Hash => format!("HSET {key} long"),
+                _ => format!("ZADD {key} {middle}.5"),
+            };
+            commands.push(words(&format!(
+                "{addition} {}",
+                "x".repeat(LONG_ELEMENT_BYTES * element_scale)
+            )));
+        }
         if key_type == KeyType::Stream {
             let (pending, consumers) = (ELEMENTS * scale / 2, CONSUMERS * consumer_scale);
             let read = format!("XREADGROUP GROUP group busy COUNT {pending} STREAMS {key} >");
@@ -202,6 +217,11 @@ impl Fixture {
     fn run(&mut self, probe: &Probe, keys: &[Key], scale: usize) -> Measurement {
         let command = probe.words(keys, self.first_length(keys), scale);
         let mut connection = Connection::open(&mut self.simulation, 0, 0).expect("the node runs");
+        if probe.dimension == Dimension::OtherDatabases {
+            connection
+                .call(&mut self.simulation, &["SELECT 2", "MSET a 1 b 2 c 3"].map(words))
+                .unwrap();
+        }
         // The server times one command in each interval. That shall be this `PING`, not the probe.
         self.simulation.net.advance(SAMPLING_INTERVAL);
         connection.call(&mut self.simulation, &[vec!["PING"]]).unwrap();

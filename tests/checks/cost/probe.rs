@@ -32,6 +32,8 @@ pub struct Content {
     pub scale: usize,
     /// The same for the other consumers and groups of a stream.
     pub consumer_scale: usize,
+    /// The same for the length of a further element; 0 if there is none.
+    pub element_scale: usize,
 }
 
 /// A key of a probe.
@@ -61,7 +63,8 @@ pub fn vocabulary(scale: usize) -> Vocabulary {
 impl Content {
     /// A key's name, which has the same length at both sizes.
     pub fn name(self, role: &str) -> String {
-        format!("{{t}}{:?}:{:03}:{:03}:{role}", self.key_type, self.scale, self.consumer_scale)
+        let Self { key_type, scale, consumer_scale, element_scale } = self;
+        format!("{{t}}{key_type:?}:{scale:03}:{consumer_scale:03}:{element_scale:03}:{role}")
     }
 }
 
@@ -88,6 +91,9 @@ impl Probe {
             probes.extend(anchors.map(|anchor| draw(Dimension::Value, anchor)));
             probes.extend([Anchor::Start, Anchor::End].map(|it| draw(Dimension::Neighbours, it)));
         }
+        let like_first = |dimension| Self { dimension, ..probes[0].clone() };
+        let others = [Dimension::LongElement, Dimension::OtherDatabases].map(like_first);
+        probes.extend(others);
         let mut distinct = Vec::new();
         for probe in probes.into_iter().filter(Self::applies) {
             if !distinct.iter().any(|other| probe.repeats(other)) {
@@ -105,7 +111,17 @@ impl Probe {
                     || self.has_consumers()
                     || self.has_subscribers()
             }
+            Dimension::LongElement => {
+                use KeyType::{Hash, List, Set, SortedSet};
+                !self.command.keys.is_empty()
+                    && matches!(self.key_type, List | Set | Hash | SortedSet)
+            }
             Dimension::Node => true,
+            Dimension::OtherDatabases => {
+                self.command.keys.is_empty()
+                    && self.has_category(Categories::KEYSPACE)
+                    && !self.spoils_node()
+            }
         }
     }
 
@@ -174,6 +190,7 @@ impl Probe {
                 key_type: self.key_type,
                 scale: scale_if(grows),
                 consumer_scale: scale_if(neighbours_grow && self.has_consumers()),
+                element_scale: if self.dimension == Dimension::LongElement { scale } else { 0 },
             };
             let role = if is_destination { "d" } else { ["a", "b"][index % 2] };
             Key { name: content.name(role), content: Some(content) }
