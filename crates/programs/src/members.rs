@@ -67,7 +67,9 @@ pub(crate) struct Members {
     pub(crate) aggregate: Aggregate,
     /// Whether the result is a sorted set.
     pub(crate) has_scores: bool,
-    /// The members while they are few. Unless these `are_sorted`, they may repeat.
+    /// Whether a member can be added more than once.
+    pub(crate) may_repeat: bool,
+    /// The members while they are few. Once these `are_sorted`, none is repeated.
     listed: Vec<Element>,
     are_sorted: bool,
     by_name: BTreeMap<Name, f64>,
@@ -130,23 +132,47 @@ impl Members {
         }
     }
 
-    /// Combines the listed members of one name in the order of their arrival, and puts all into that of the result.
+    /// Puts the listed members into the order of the result. A part of one set keeps that set's order, as in Redis.
     fn sort_listed(&mut self) {
         if mem::replace(&mut self.are_sorted, true) {
             return;
         }
-        self.listed.sort_by(|one, other| one.name.cmp(&other.name));
-        self.listed.dedup_by(|later, first| {
-            let is_repeated = later.name == first.name;
-            if is_repeated {
-                self.name_bytes -= later.name.len();
-                first.score = self.aggregate.of(first.score, later.score);
-            }
-            is_repeated
-        });
-        if self.has_scores {
-            self.listed.sort_by_key(|element| score_order(element.score));
+        if self.may_repeat {
+            self.combine_listed();
         }
+        if self.has_scores {
+            // The sources are in this order too, so the members come in runs, which a stable sort merges.
+            let order = |element: &Element| score_order(element.score);
+            self.listed.sort_by(|one, other| {
+                order(one).cmp(&order(other)).then_with(|| one.name.cmp(&other.name))
+            });
+        } else if self.may_repeat {
+            self.listed.sort_by(|one, other| one.name.cmp(&other.name));
+        }
+    }
+
+    /// Combines the listed members of one name in the order of their arrival. They are so few that the hash needs no secret.
+    fn combine_listed(&mut self) {
+        const SLOTS: usize = 2 * LISTED_MAX;
+        let mut places = [u16::MAX; SLOTS];
+        let mut kept = 0;
+        for at in 0..self.listed.len() {
+            let (earlier, rest) = self.listed.split_at_mut(at);
+            let element = &mut rest[0];
+            let mut slot = element.name.hash() as usize % SLOTS;
+            while earlier.get(usize::from(places[slot])).is_some_and(|it| it.name != element.name) {
+                slot = (slot + 1) % SLOTS;
+            }
+            if let Some(first) = earlier.get_mut(usize::from(places[slot])) {
+                self.name_bytes -= element.name.len();
+                first.score = self.aggregate.of(first.score, element.score);
+            } else {
+                places[slot] = kept as u16;
+                self.listed.swap(kept, at);
+                kept += 1;
+            }
+        }
+        self.listed.truncate(kept);
     }
 
     /// Removes a batch of members: from the list, from `by_name`, or from `by_score` once that is empty.

@@ -182,8 +182,8 @@ impl Due {
                 return Some(if is_found { Self::Push { push, pop } } else { Self::Done });
             }
             Self::Push { push, pop } => {
-                count_of(request(target, push, Arguments(reply), Adds))?;
-                return Some(Self::Pop { pop });
+                return keys
+                    .call(request(target, push, Arguments(reply), Adds), |_| Self::Pop { pop });
             }
             Self::Pop { pop } => {
                 return keys.call(request(source, pop, none, CompletesChange), |_| Self::Done);

@@ -69,8 +69,6 @@ enum Due {
 #[derive(Debug)]
 pub(crate) struct Algebra {
     operator: Operator,
-    has_scores: bool,
-    aggregate: Aggregate,
     sources: Vec<Source>,
     purpose: Use,
     due: Due,
@@ -108,8 +106,6 @@ impl Algebra {
         let source = |key| Source { key, weight: 1.0, value_type: Set, count: 0 };
         let mut algebra = Self {
             operator,
-            has_scores,
-            aggregate: Aggregate::Sum,
             sources: source_keys(call.kind, has_scores, &mut arguments)?
                 .into_iter()
                 .map(source)
@@ -126,7 +122,7 @@ impl Algebra {
             is_merged: false,
         };
         algebra.read_options(arguments)?;
-        algebra.members.aggregate = algebra.aggregate;
+        algebra.members.may_repeat = operator == Union;
         algebra.members.has_scores = has_scores;
         Ok(algebra)
     }
@@ -143,7 +139,7 @@ impl Algebra {
                 Use::Counted(..) => return Err(SYNTAX),
                 Use::Replied(shown) if is(option, "WITHSCORES") => *shown = Shown::RankedWithScores,
                 _ if is_weighed && is(option, "AGGREGATE") => {
-                    self.aggregate = choice(&mut arguments, &AGGREGATES)?;
+                    self.members.aggregate = choice(&mut arguments, &AGGREGATES)?;
                 }
                 _ if is_weighed && is(option, "WEIGHTS") => {
                     { arguments }.nth(self.sources.len() - 1).ok_or(SYNTAX)?;
@@ -160,7 +156,7 @@ impl Algebra {
     }
 
     fn measure(&mut self, requester: &mut Requester, at: usize) -> Step<Due> {
-        let types: &[ValueType] = if self.has_scores { &[SortedSet, Set] } else { &[Set] };
+        let types: &[ValueType] = if self.members.has_scores { &[SortedSet, Set] } else { &[Set] };
         let source = &mut self.sources[at];
         (source.value_type, source.count) =
             self.measuring.measure(requester, &source.key, types)?;
@@ -199,7 +195,7 @@ impl Algebra {
         let weight = self.sources[self.reading].weight;
         self.batch
             .iter_mut()
-            .for_each(|it| it.score = or_zero(self.aggregate.weighted(it.score, weight)));
+            .for_each(|it| it.score = or_zero(self.members.aggregate.weighted(it.score, weight)));
         if self.operator == Operator::Union { self.gather(requester) } else { Ok(Due::LookUp(1)) }
     }
 
@@ -212,8 +208,8 @@ impl Algebra {
         self.batch.retain_mut(|element| {
             let other = found.next().flatten();
             if let Some(score) = other {
-                let weighted = self.aggregate.weighted(score, source.weight);
-                element.score = self.aggregate.of(element.score, weighted);
+                let weighted = self.members.aggregate.weighted(score, source.weight);
+                element.score = self.members.aggregate.of(element.score, weighted);
             }
             other.is_some() == (self.operator == Operator::Intersection)
         });
@@ -244,14 +240,15 @@ impl Algebra {
         let Use::Stored(target) = &mut self.purpose else { unreachable!("it has a target") };
         if self.batch.is_empty() {
             self.batch = self.members.take();
-            self.is_merged = all_is_read || !self.has_scores || self.operator != Operator::Union;
+            self.is_merged =
+                all_is_read || !self.members.has_scores || self.operator != Operator::Union;
             return Ok(!self.batch.is_empty());
         }
         if !self.is_merged {
             let known = target.scores(requester, &self.batch)?;
             for (element, known) in self.batch.iter_mut().zip(known) {
                 element.score =
-                    known.map_or(element.score, |it| self.aggregate.of(it, element.score));
+                    known.map_or(element.score, |it| self.members.aggregate.of(it, element.score));
             }
             self.is_merged = true;
         }

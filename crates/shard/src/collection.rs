@@ -385,6 +385,11 @@ impl Shard {
         let (_, head) = self.items.find_any(request.key, request.hash)?;
         let is_plain = self.loading_filter.is_none() && self.items.is_alive(&head, now);
         (is_plain && self.items.type_of(&head) == ValueType::List).then_some(())?;
+        if head.chain(self.items.memory()).is_none() {
+            let packed = head.unchained_value(self.items.memory());
+            return Collection::packed_list_end(packed, is_first)
+                .map(|it| DataWriter(reply).bytes(it));
+        }
         let list = self.collections.take_collection(Some(head), ValueType::List, &mut self.items);
         let chunks = chunks!(self, head.item, now);
         let outcome = list.list_end(is_first, &chunks).map(|it| DataWriter(reply).bytes(it));

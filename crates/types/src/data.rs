@@ -104,10 +104,14 @@ impl<'s> EncodedResp<'s> {
 impl<'s> Iterator for EncodedResp<'s> {
     type Item = DataItem<'s>;
 
+    #[inline(always)]
     fn next(&mut self) -> Option<DataItem<'s>> {
-        if let [b':', digit @ b'0'..=b'9', b'\r', b'\n', rest @ ..] = self.0 {
+        if let [kind @ (b':' | b'*'), digit @ b'0'..=b'9', b'\r', b'\n', rest @ ..] = self.0 {
             self.0 = rest;
-            return Some(DataItem::Integer((digit - b'0').into()));
+            return Some(match kind {
+                b':' => DataItem::Integer((digit - b'0').into()),
+                _ => DataItem::List((digit - b'0').into()),
+            });
         }
         let mut strings = Arguments(self.0);
         if let Some(bytes) = strings.next() {
@@ -117,13 +121,24 @@ impl<'s> Iterator for EncodedResp<'s> {
         let (&kind, rest) = self.0.split_first()?;
         // Lines are too short for `memchr` to pay.
         let end = rest.iter().position(|&byte| byte == b'\r')?;
-        let (line, after) = (&rest[..end], rest.get(end + 2..)?);
+        let line = &rest[..end];
+        let after = rest.get(end + 2..)?;
+        let item =
+            if kind == b',' { DataItem::Double(line) } else { DataItem::of_line(kind, line)? };
+        self.0 = after;
+        Some(item)
+    }
+}
+
+impl<'s> DataItem<'s> {
+    /// Decodes the rarer items, which are one line each.
+    #[inline(never)]
+    fn of_line(kind: u8, line: &'s [u8]) -> Option<Self> {
         let number = || crate::call::integer(line);
         let count = || number().and_then(|count| usize::try_from(count).ok());
-        let item = match kind {
+        Some(match kind {
             b'_' => DataItem::Null,
             b':' => DataItem::Integer(number()?),
-            b',' => DataItem::Double(line),
             b'#' => DataItem::Boolean(line == b"t"),
             b'+' => DataItem::Word(line),
             b'-' => DataItem::Error(line),
@@ -131,9 +146,7 @@ impl<'s> Iterator for EncodedResp<'s> {
             b'%' => DataItem::Map(count()?),
             b'~' => DataItem::Set(count()?),
             _ => return None,
-        };
-        self.0 = after;
-        Some(item)
+        })
     }
 }
 

@@ -5,6 +5,9 @@
 pub fn integer(text: &[u8]) -> Option<i64> {
     match text {
         [only @ b'0'..=b'9'] => Some((only - b'0').into()),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9'] => {
+            Some((10 * (tens - b'0') + (ones - b'0')).into())
+        }
         _ => any_integer(text),
     }
 }

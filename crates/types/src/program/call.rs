@@ -76,6 +76,7 @@ macro_rules! kinds {
                 match self { $(Self::$kind => $name,)* }
             }
 
+            #[inline(always)]
             const fn keys(self) -> (Sources, Target) {
                 match self { $(Self::$kind => (Sources::$sources, Target::$target),)* }
             }
@@ -252,14 +253,19 @@ impl<'b> ProgramCall<'b> {
     }
 
     /// The key that gets the result.
-    #[inline]
+    #[inline(always)]
     pub fn target(self) -> Option<&'b [u8]> {
         match self.kind.keys().1 {
             Target::None => None,
             Target::First => { self.arguments }.next(),
             Target::Second => { self.arguments }.nth(1),
-            Target::Optional => self.values_of(&["STORE", "STOREDIST"]).last(),
+            Target::Optional => self.last_value_of(&["STORE", "STOREDIST"]),
         }
+    }
+
+    #[inline(never)]
+    fn last_value_of(self, names: &'static [&'static str]) -> Option<&'b [u8]> {
+        self.values_of(names).last()
     }
 
     /// Returns all keys that the command names, in argument order.
@@ -276,7 +282,7 @@ impl<'b> ProgramCall<'b> {
     pub fn target_in(self, database: Database) -> Option<Key<'b>> {
         let (bytes, number) = match self.kind {
             ProgramKind::Move => ({ self.arguments }.next()?, { self.arguments }.nth(1)),
-            ProgramKind::Copy => (self.target()?, self.values_of(&["DB"]).last()),
+            ProgramKind::Copy => (self.target()?, self.last_value_of(&["DB"])),
             _ => (self.target()?, None),
         };
         let chosen = number.and_then(|word| Database::new(integer(word)?.try_into().ok()?));
