@@ -114,7 +114,8 @@ impl Collection {
         let next =
             self.scores.scan(Reading::Whole, from, step, memory, |it| bytes.extend_from_slice(it));
         let placed = Layout::Scored.elements(&bytes).map(|it| (position_of(it, step.seed), it));
-        let mut placed = Vec::from_iter(placed);
+        // A packed index is visited whole.
+        let mut placed = Vec::from_iter(placed.filter(|(position, _)| *position >= from));
         placed.sort_unstable_by_key(|(position, _)| *position);
         let mut shown = 0;
         let mut shown_bytes = 0;

@@ -15,6 +15,7 @@ fn scanned(set: &mut Bench, count: usize) -> Vec<(String, i64)> {
         let reply = set.ask(ZScan, &format!("{cursor} COUNT {count}"));
         let words = Vec::from_iter(reply.split(' '));
         found.extend(words[3..].chunks(2).map(|it| (it[0].to_owned(), it[1].parse().unwrap())));
+        assert!(words[1] != cursor || cursor == "0", "the scan stands still");
         cursor = words[1].to_owned();
         if cursor == "0" {
             found.sort();
@@ -32,6 +33,15 @@ fn long_members_are_stored_once_and_a_scan_of_them_fits_its_replies() {
     assert_eq!(set.ask(ZAdd, "7 short"), ":1");
     assert_eq!(set.collection.bytes(), 3000 * (2011 + 17) + 2 * 14 + 2011 - 17);
     assert_eq!(set.ask(ZScore, &format!("{:02000}", 7)), ",7");
+}
+
+#[test]
+fn a_scan_of_a_few_long_members_shows_each_once() {
+    let mut set = Bench::new(ValueType::SortedSet);
+    let members = Vec::from_iter((0..20).map(|it| (format!("{it:02000}"), it)));
+    members.iter().for_each(|(name, score)| _ = set.ask(ZAdd, &format!("{score} {name}")));
+    assert!(set.collection.has_abbreviations() && set.collection.scores.is_packed());
+    assert_eq!(scanned(&mut set, 3), members);
 }
 
 #[test]
