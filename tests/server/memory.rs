@@ -1,5 +1,5 @@
 //! Tests that acknowledged items stay present and unchanged while the server returns unused memory
-//! to the kernel.
+//! to the kernel, and that a command which finds no memory adds nothing.
 
 use std::time::Duration;
 
@@ -47,4 +47,24 @@ fn values_stored_while_memory_is_given_back_are_there() {
         .collect();
     assert_eq!(server.stat("evictions"), 0);
     assert!(lost.is_empty(), "{} values are gone or changed, the first {}", lost.len(), lost[0]);
+}
+
+#[test]
+fn a_long_addition_that_finds_memory_only_for_its_first_slice_adds_nothing() {
+    let server = Server::start(&["-t", "1", "-m", "4", "--eviction", "none"]);
+    let mut client = server.connect();
+    for bytes in [2000, 900, 100] {
+        let value = "x".repeat(bytes);
+        let mut is_refused =
+            |it| client.ask(&format!("SET f{bytes}:{it} {value}")).starts_with("-OOM");
+        assert!((0..10_000).any(&mut is_refused));
+    }
+    // At some point, the set has a chunk for its first members, but none for all of them.
+    let members = String::from_iter((0..200).map(|it| format!(" {it} {it:06}")));
+    for deleted in 0..80 {
+        let is_refused = client.ask(&format!("ZADD z{members}")).starts_with("-OOM");
+        assert!(is_refused || deleted > 0, "the node is full");
+        assert_eq!(client.ask("ZCARD z"), if is_refused { ":0" } else { ":200" }, "{deleted}");
+        client.ask(&format!("DEL z f2000:{deleted}"));
+    }
 }

@@ -65,7 +65,7 @@ impl CommandQueue for PartQueue<'_> {
             Response::ReplyTooLarge { value_bytes, .. } if transaction.is_continuation => {
                 transaction.verdict = Verdict::NeedsCapacity(*value_bytes as usize);
             }
-            Response::Data(EncodedResp([b'-', b'O', b'O', b'M', ..]))
+            Response::OutOfMemory | Response::Data(EncodedResp([b'-', b'O', b'O', b'M', ..]))
                 if transaction.is_continuation =>
             {
                 (transaction.verdict, transaction.failure) = (Verdict::Failed, encoded(response));
