@@ -285,6 +285,32 @@ pub(crate) fn pass_lower(bytes: &[u8], bound: f64) -> (usize, usize) {
     (count, bytes.len() - rest.len())
 }
 
+/// Skips the leading `Ranked` elements for which `is_before` holds. Returns their count and total length. Skipping costs
+/// less than comparing, so a long run, such as members of one score, is compared only here and there.
+#[inline]
+pub(crate) fn pass_ranked(bytes: &[u8], is_before: impl Fn(&[u8]) -> bool) -> (usize, usize) {
+    const STEP_MAX: usize = 8;
+    let mut count = 0;
+    let mut at = 0;
+    let mut step = 1;
+    let mut may_widen = true;
+    loop {
+        // The last element of the next step.
+        let (skipped, length) = Layout::Ranked.pass(&bytes[at..], |number, _| number + 1 < step);
+        let last = &bytes[at + length..];
+        if !last.is_empty() && is_before(last) {
+            count += skipped + 1;
+            at += length + Layout::Ranked.element_bytes(last);
+            step = if may_widen { STEP_MAX.min(2 * step) } else { step };
+        } else if step > 1 {
+            may_widen = false;
+            step /= 2;
+        } else {
+            return (count, at);
+        }
+    }
+}
+
 /// The length of the `Scored` elements before the first that `is_sought`, which no other stored `hash` is.
 #[inline]
 pub(crate) fn pass_others(bytes: &[u8], hash: u64, is_sought: impl Fn(&[u8]) -> bool) -> usize {

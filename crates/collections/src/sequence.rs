@@ -12,7 +12,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{Block, Blocks, Place};
 use crate::layout::{
-    COUNT_BYTES, Layout, deadline, listed_before, pass_lower, pass_others, score, stored_hash, text,
+    COUNT_BYTES, Layout, deadline, listed_before, pass_lower, pass_others, pass_ranked, score,
+    stored_hash, text,
 };
 use crate::memory::{BEGINNING_BYTES, Memory, NoMemory};
 use fixed_width::Even;
@@ -344,7 +345,7 @@ impl Sequence {
         let bytes = self.elements(place, memory);
         memory.prefetch(bytes);
         let (lower, start) = pass_lower(bytes, floor);
-        let (count, length) = Layout::Ranked.pass(&bytes[start..], |_, element| is_before(element));
+        let (count, length) = pass_ranked(&bytes[start..], is_before);
         (lower + count, Cursor { place, at: start + length })
     }
 
