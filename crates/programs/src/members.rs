@@ -78,6 +78,8 @@ pub(crate) struct Members {
     /// The total length of the members' names.
     name_bytes: usize,
     reply: Vec<u8>,
+    /// The members that have gone [straight into](Members::add_to_reply) the reply.
+    replied_count: usize,
 }
 
 impl Members {
@@ -85,7 +87,7 @@ impl Members {
         self.count() == 0
     }
 
-    fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.listed.len() + self.by_name.len() + self.by_score.len()
     }
 
@@ -130,6 +132,13 @@ impl Members {
                 Entry::Vacant(new) => _ = new.insert(score),
             }
         }
+    }
+
+    /// Adds members of a set that cannot repeat, and so need not be kept.
+    pub(crate) fn add_to_reply(&mut self, requester: &Requester, batch: &[Element]) -> Step {
+        batch.iter().for_each(|element| DataWriter(&mut self.reply).bytes(&element.name));
+        self.replied_count += batch.len();
+        requester.hold_reply(self.reply.len(), 0)
     }
 
     /// Puts the listed members into the order of the result. A part of one set keeps that set's order, as in Redis.
@@ -199,7 +208,11 @@ impl Members {
 
     /// Processes one batch for the reply, and stops with the reply once it is complete.
     pub(crate) fn reply(&mut self, requester: &mut Requester, shown: Shown) -> Step {
-        if self.reply.is_empty() {
+        if self.replied_count > 0 {
+            let member_bytes = self.reply.len();
+            DataWriter(&mut self.reply).set(self.replied_count);
+            self.reply.rotate_left(member_bytes);
+        } else if self.reply.is_empty() {
             self.sort_listed();
             let count = self.count();
             match shown {

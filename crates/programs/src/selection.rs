@@ -8,6 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use crate::name::Name;
 use crate::requester::{Requester, Step};
 
 /// The overhead of an entry in the tree, in bytes.
@@ -23,7 +24,7 @@ pub(crate) enum Weight {
 }
 
 /// A weight, its element, and the element's position in the pass, which makes entries unique.
-type Weighed = (Weight, Vec<u8>, usize);
+type Weighed = (Weight, Name, usize);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Entry {
@@ -78,7 +79,7 @@ impl Selection {
         &mut self,
         requester: &mut Requester,
         weight: Weight,
-        element: Vec<u8>,
+        element: Name,
     ) -> Step {
         let entry = match self.is_descending {
             true => Entry::Descending(Reverse((weight, element, self.offered))),
@@ -102,7 +103,7 @@ impl Selection {
     }
 
     /// Takes the next element, if the pass has kept one.
-    pub(crate) fn take(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn take(&mut self) -> Option<Name> {
         let entry = self.entries.pop_first()?;
         self.bytes -= entry.bytes();
         if self.entries.is_empty() {

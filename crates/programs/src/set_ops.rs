@@ -3,7 +3,8 @@
 //!
 //! An intersection reads its smallest source and looks each batch up in the other sources; a
 //! difference does the same with its first source. A union reads all sources. The result is
-//! accumulated in memory or, once it is large, in the target key.
+//! accumulated in memory or, once it is large, in the target key. Members without scores that
+//! need no combining go straight to the reply or the target.
 
 use std::borrow::Cow;
 use std::mem;
@@ -11,7 +12,7 @@ use std::mem;
 use crate::members::{Aggregate, Members, Shown, or_zero};
 use crate::options::{NO_KEYS, SYNTAX, at_least, choice, is, keys, number, word};
 use crate::reader::{Element, Measuring, Reader, counter, scores};
-use crate::requester::{Requester, Step, Stop, Work};
+use crate::requester::{BATCH, Requester, Step, Stop, Work};
 use crate::target::Target;
 use ringlane_collections::read_score;
 use ringlane_types::ValueType::{self, Set, SortedSet};
@@ -224,9 +225,18 @@ impl Algebra {
             return Ok(if count == most { Due::Deliver } else { Due::Read });
         }
         requester.work += batch.len().div_ceil(2);
+        if matches!(self.purpose, Use::Replied(Shown::Set)) && !self.members.may_repeat {
+            return self.members.add_to_reply(requester, &batch).map(|()| Due::Read);
+        }
         self.members.add(batch);
         if let Use::Replied(_) = self.purpose {
             return self.members.check_capacity(requester).map(|()| Due::Read);
+        }
+        let is_direct = matches!(&self.purpose, Use::Stored(target) if !target.is_staged());
+        if is_direct && !self.members.has_scores && self.members.count() > BATCH {
+            // The target drops repeated members by itself.
+            self.members.may_repeat = false;
+            self.has_spilled = true;
         }
         // After the first spill every batch spills, so that scores are added in the same order.
         let bytes = self.members.bytes();

@@ -10,6 +10,7 @@ use std::mem;
 use std::ops::Range;
 
 use crate::lookups::{Lookups, Pattern};
+use crate::name::Name;
 use crate::options::{SYNTAX, is, number, word};
 use crate::reader::{Element, Measuring, Reader};
 use crate::requester::{BATCH, Requester, Step, Stop, Work};
@@ -55,14 +56,14 @@ pub(crate) struct Sort {
     measure: Option<(ValueType, usize)>,
     reader: Reader,
     /// Elements that were read. The weights of the first ones may be among the lookups.
-    read: VecDeque<Vec<u8>>,
+    read: VecDeque<Name>,
     lookups: Lookups,
     selection: Selection,
     /// The range of sorted positions to return, and the next position.
     places: Range<usize>,
     place: usize,
     /// The element whose values are being looked up, and how many of its lookups are queued.
-    row: Option<(Vec<u8>, usize)>,
+    row: Option<(Name, usize)>,
     values: Vec<Element>,
     reply: Vec<u8>,
 }
@@ -133,8 +134,7 @@ impl Sort {
     }
 
     fn read_on(&mut self, requester: &mut Requester) -> Step {
-        self.read =
-            self.reader.read(requester)?.into_iter().map(|element| element.name.into()).collect();
+        self.read = self.reader.read(requester)?.into_iter().map(|element| element.name).collect();
         Ok(())
     }
 
@@ -146,21 +146,33 @@ impl Sort {
             let is_whole = self.measure.is_some_and(|(_, count)| count == self.selection.offered);
             return if is_whole { Ok(Due::Fetch) } else { Err(Stop::StartOver) };
         }
+        let Some(by) = &self.by else { return self.weigh_by_names(requester) };
         if self.lookups.is_empty() {
             for element in &self.read {
                 if self.lookups.is_full() {
                     break;
                 }
-                self.lookups.push(requester, self.by.as_ref().unwrap_or(&Pattern::Itself), element);
+                self.lookups.push(requester, by, element);
             }
         }
         for value in self.lookups.take(requester)? {
             let weight = match value {
-                _ if self.is_alphabetic && self.by.is_none() => Weight::None,
                 value if self.is_alphabetic => value.map_or(Weight::None, Weight::Text),
                 value => Weight::Number(score_order(value.map_or(Ok(0.0), |it| numeric(&it))?)),
             };
             let element = self.read.pop_front().expect("one for each value");
+            self.selection.offer(requester, weight, element)?;
+        }
+        Ok(Due::Weigh)
+    }
+
+    /// Offers the elements that were read, each of which is its own weight.
+    fn weigh_by_names(&mut self, requester: &mut Requester) -> Step<Due> {
+        while let Some(element) = self.read.pop_front() {
+            let weight = match self.is_alphabetic {
+                true => Weight::None,
+                false => Weight::Number(score_order(numeric(&element)?)),
+            };
             self.selection.offer(requester, weight, element)?;
         }
         Ok(Due::Weigh)

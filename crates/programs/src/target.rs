@@ -58,6 +58,11 @@ impl Target {
         }
     }
 
+    /// Whether batches wait under a staging key while the sources are being read.
+    pub(crate) fn is_staged(&self) -> bool {
+        self.staging.is_some()
+    }
+
     /// Returns the target's scores for the members in `batch`; all `None` before the first batch.
     pub(crate) fn scores(
         &self,
