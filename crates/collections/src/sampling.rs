@@ -136,6 +136,29 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         );
     }
 
+    fn scan_options(&mut self) -> Result<ScanOptions, &'static str> {
+        let value_type = self.collection.value_type;
+        let with_more = value_type != ValueType::Set;
+        let mut options = ScanOptions { pattern: None, count: 10, with_more };
+        while let Some(option) = self.option() {
+            match &option[..] {
+                b"COUNT" if self.arguments.0.is_empty() => return Err(SYNTAX),
+                b"MATCH" => {
+                    let pattern = Pattern::new(self.argument()?);
+                    options.pattern = Some(pattern.ok_or(limit_errors::COMPLEX_PATTERN)?);
+                }
+                b"COUNT" => {
+                    options.count =
+                        usize::try_from(self.integer()?).ok().filter(|n| *n > 0).ok_or(SYNTAX)?;
+                }
+                b"NOVALUES" if value_type == ValueType::Hash => options.with_more = false,
+                b"NOSCORES" if value_type == ValueType::SortedSet => options.with_more = false,
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+
     /// HSCAN, SSCAN, ZSCAN.
     pub(crate) fn scan(&mut self) -> Outcome {
         let cursor = std::str::from_utf8(self.argument()?).ok().and_then(|text| text.parse().ok());
@@ -147,23 +170,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         };
         let cursor = cursor.checked_sub(signature).and_then(|it| it.try_into().ok()).unwrap_or(0);
         let value_type = self.collection.value_type;
-        let (mut pattern, mut count, mut with_more) = (None, 10, value_type != ValueType::Set);
-        while let Some(option) = self.option() {
-            match &option[..] {
-                b"COUNT" if self.arguments.0.is_empty() => return Err(SYNTAX),
-                b"MATCH" => {
-                    let text = self.argument()?;
-                    pattern = Some(Pattern::new(text).ok_or(limit_errors::COMPLEX_PATTERN)?);
-                }
-                b"COUNT" => {
-                    count =
-                        usize::try_from(self.integer()?).ok().filter(|n| *n > 0).ok_or(SYNTAX)?;
-                }
-                b"NOVALUES" if value_type == ValueType::Hash => with_more = false,
-                b"NOSCORES" if value_type == ValueType::SortedSet => with_more = false,
-                _ => return Err(SYNTAX),
-            }
-        }
+        let ScanOptions { pattern, count, with_more } = self.scan_options()?;
         let (mut found, mut shown) = (Vec::new(), 0);
         let mut reply = DataWriter(&mut found);
         let mut visit = |name: &[u8], more: &mut dyn FnMut(&mut DataWriter<'_>)| {
@@ -216,6 +223,14 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.reply.0.extend_from_slice(&found);
         Ok(())
     }
+}
+
+/// What follows the cursor of HSCAN, SSCAN or ZSCAN.
+struct ScanOptions {
+    pattern: Option<Pattern>,
+    count: usize,
+    /// Whether values or scores are shown.
+    with_more: bool,
 }
 
 /// Whether ZSCAN returns all of a sorted set, in the order of its scores, as for Redis' listpack.
