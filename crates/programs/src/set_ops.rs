@@ -233,7 +233,8 @@ impl Algebra {
             return self.members.check_capacity(requester).map(|()| Due::Read);
         }
         let is_direct = matches!(&self.purpose, Use::Stored(target) if !target.is_staged());
-        if is_direct && !self.members.has_scores && self.members.count() > BATCH {
+        let is_large = self.members.count() > BATCH;
+        if is_direct && is_large && !self.members.has_scores && self.has_few_repeats() {
             // The target drops repeated members by itself.
             self.members.may_repeat = false;
             self.has_spilled = true;
@@ -243,6 +244,12 @@ impl Algebra {
         self.has_spilled =
             self.has_spilled || bytes > GATHERED_BYTES_MAX || !requester.fits(bytes)?;
         Ok(if self.has_spilled { Due::Spill } else { Due::Read })
+    }
+
+    /// Whether no member is gathered more than twice. Each repeat that reaches the target costs a lookup there,
+    /// and space in the log.
+    fn has_few_repeats(&self) -> bool {
+        self.operator != Operator::Union || self.sources.len() <= 2
     }
 
     /// Stores a batch of the accumulated members. Returns false if there are none.

@@ -169,6 +169,19 @@ fn a_key_that_vanishes_meanwhile_counts_wholly_or_not_at_all() {
 }
 
 #[test]
+fn a_stored_union_writes_a_member_of_many_sources_once() {
+    let mut bench = bench();
+    let sources: Vec<String> = (0..300).map(|it| format!("s{it}")).collect();
+    sources.iter().for_each(|source| _ = bench.call(SAdd, source, "member"));
+    let sources = sources.join(" ");
+    bench.capacity = (1 << 20, 1 << 20);
+    assert_eq!(bench.run(ProgramKind::SUnion, &sources), ["member"]);
+    let reads = bench.requests;
+    assert_eq!(bench.run(SUnionStore, &format!("t {sources}")), ["1"]);
+    assert!(bench.requests <= reads + 4, "{} requests, of which {reads} read", bench.requests);
+}
+
+#[test]
 fn a_result_without_memory_leaves_nothing_and_a_move_loses_nothing() {
     let mut bench = Bench::new(4 << 20, Eviction::None);
     let long = |number: u32| format!("{number:0200}");
