@@ -103,6 +103,7 @@ pub(super) fn number_of(word: Option<&[u8]>) -> i64 {
 }
 
 /// The key and values of an element, or of its beginning, unless it is an entry.
+#[inline(always)]
 pub(super) fn row(element: &[u8]) -> Option<(RowKey<'_>, Arguments<'_>)> {
     let (StreamId(0), mut words) = Entry::plain(element)? else { return None };
     let (group, kind, name) = (words.next()?, *words.next()?.first()?, words.next()?);
