@@ -99,6 +99,7 @@ fn the_estimate_is_near_the_memory_of_a_copy() {
         (40_000, "c('HSET', 'hash', 'field' .. i, string.rep('v', 50))"),
         (40_000, "c('SADD', 'set', string.rep('m', 60) .. i)"),
         (40_000, "c('ZADD', 'zset', i * 7919 % 10007, string.rep('m', 20) .. i)"),
+        (40_000, "c('ZADD', 'zset', i, string.rep('m', 60) .. i)"),
         (40_000, "c('RPUSH', 'list', string.rep('e', 1 + i / 250))"),
         (40_000, "c('XADD', 'stream', '*', 'field', string.rep('v', 60))"),
     ] {

@@ -20,8 +20,8 @@ const READ_BYTES_MAX: u64 = 1 << 20;
 /// The fewest and the most elements that stand for a collection.
 const ELEMENTS_MIN: u64 = 2;
 const ELEMENTS_MAX: u64 = 4096;
-/// The places at which a list is read.
-const LIST_PLACES: u64 = 16;
+/// The places at which a list or a sorted set is read.
+const PLACES: u64 = 16;
 /// A longer string is weighed by this part of it.
 const STRING_BYTES_MAX: u64 = 8 << 20;
 
@@ -110,11 +110,8 @@ fn part(server: &mut Server<'_>, found: &Found, count: u64) -> Refusable<(Value,
             value.content.len()
         }
         ValueType::List => {
-            let places = if wanted >= count { 1 } else { wanted.min(LIST_PLACES) };
-            for first in (0..places).map(|place| count / places * place) {
-                let [from, to] = [first, first + wanted / places - 1].map(|it| it.to_string());
-                let page =
-                    granted!(server.ask(&[b"LRANGE", key, from.as_bytes(), to.as_bytes()])?);
+            for [from, to] in runs(count, wanted) {
+                let page = granted!(server.ask(&[b"LRANGE", key, &from, &to])?);
                 page.list().iter().for_each(|element| value.push(element.bytes()));
             }
             value.strings().count()
@@ -131,17 +128,29 @@ fn part(server: &mut Server<'_>, found: &Found, count: u64) -> Refusable<(Value,
             pairs.len()
         }
         ValueType::SortedSet => {
-            let reply = granted!(server.ask(&[b"ZRANDMEMBER", key, &number, b"WITHSCORES"])?);
-            let mut pairs = Vec::from_iter(pairs(&reply));
-            // A copy gets them in this order, which fills its blocks better than a random one.
-            let score = |text| String::from_utf8_lossy(text).parse().unwrap_or(0.0);
-            pairs.sort_by(|a, b| f64::total_cmp(&score(b[1]), &score(a[1])));
+            // Members that share a score take more memory, and only neighbours show how many do.
+            let mut pages = Vec::new();
+            for [from, to] in runs(count, wanted) {
+                pages.push(granted!(server.ask(&[b"ZRANGE", key, &from, &to, b"WITHSCORES"])?));
+            }
+            // A copy gets the highest score first, which decides how well its blocks are filled.
+            let mut pairs = Vec::from_iter(pages.iter().flat_map(pairs));
+            pairs.reverse();
             pairs.iter().flat_map(|[member, score]| [score, member]).for_each(|it| value.push(it));
             pairs.len()
         }
         ValueType::Stream => return both_ends(server, key, wanted),
     };
     Ok(Ok((value, taken as u64)))
+}
+
+/// The first and last positions of evenly spread runs, which hold about `wanted` of `count` elements.
+fn runs(count: u64, wanted: u64) -> impl Iterator<Item = [Vec<u8>; 2]> {
+    let places = if wanted >= count { 1 } else { wanted.min(PLACES) };
+    (0..places).map(move |place| {
+        let first = count / places * place;
+        [first, first + wanted / places - 1].map(|it| it.to_string().into_bytes())
+    })
 }
 
 fn pairs(reply: &RedisReply) -> impl Iterator<Item = [&[u8]; 2]> {
