@@ -83,9 +83,11 @@ fn read_while_two_keys_change(protocol: Protocol) {
         &["MSET {t}a 1 {t}b 1", "MSET {t}a 2 {t}b 2", "DEL {t}a {t}b"][..],
         &["MGET {t}a {t}b"],
         &["EXISTS {t}a {t}b"],
+        // A leader can execute a whole pipeline between two reads, which then see only its last write.
+        &["MSET {t}a 2 {t}b 2"],
     ]
     .into_iter()
-    .zip(0..)
+    .zip((0..3).cycle())
     .map(|(lines, node)| {
         Repeater::new(&mut simulation, node, pipeline(lines.iter().map(|it| it.to_string())))
     })

@@ -212,7 +212,7 @@ fn a_command_that_began_inline_keeps_its_keys_until_it_has_ended() {
     let mut node = MemoryNode::start(2);
     node.set_threads(1);
     let ([source, target], [writer, reader]) = (node.keys(), [0, 0].map(|it| node.connect(it)));
-    for first in (0..20_000).step_by(1000) {
+    for first in (0..50_000).step_by(1000) {
         let members = String::from_iter((first..first + 1000).map(|it| format!(" m{it}")));
         assert_eq!(node.talk(&writer, &format!("SADD {source}{members}\r\n")), ":1000\r\n");
     }
@@ -222,7 +222,7 @@ fn a_command_that_began_inline_keeps_its_keys_until_it_has_ended() {
     assert!(has_locks(0) && has_locks(1), "it has become a transaction");
     node.net.write(&reader, format!("SCARD {target}\r\n").as_bytes());
     node.run(1000);
-    assert_eq!([node.read(&writer), node.read(&reader)], [":20000\r\n"; 2]);
+    assert_eq!([node.read(&writer), node.read(&reader)], [":50000\r\n"; 2]);
 }
 
 #[test]
