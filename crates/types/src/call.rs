@@ -640,8 +640,7 @@ pub fn bulk_length(bytes: &[u8]) -> Option<(usize, usize)> {
         [b'$', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
             Some((10 * digit(tens) + digit(ones), 5))
         }
-        [b'$', ..] => any_bulk_length(bytes),
-        _ => None,
+        _ => any_bulk_length(bytes),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Parses integer arguments as Redis does: no `+`, blanks or leading zeros.
 
 /// A whole number as Redis reads it: no sign but `-`, no blanks, no leading zeros.
-#[inline]
+#[inline(always)]
 pub fn integer(text: &[u8]) -> Option<i64> {
     match text {
         [only @ b'0'..=b'9'] => Some((only - b'0').into()),
@@ -12,6 +12,7 @@ pub fn integer(text: &[u8]) -> Option<i64> {
     }
 }
 
+#[inline(never)]
 fn any_integer(text: &[u8]) -> Option<i64> {
     /// This many digits always fit in a `u64`.
     const DIGITS_MAX: usize = 19;
