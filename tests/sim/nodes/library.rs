@@ -41,6 +41,11 @@ impl World {
 }
 
 fn faults(world: &mut World, seed: u64, sabotage: Option<Sabotage>) -> Result<Coverage, String> {
+    // A client that knows only its seed cannot survive the loss of that node.
+    world.wait_for("each node can describe the cluster", |world| {
+        let mut views = world.nodes.iter().flatten().map(|node| node.state.members());
+        views.all(|view| view.is_some_and(|it| it.ring_nodes.len() == world.nodes.len()))
+    })?;
     Applications::start(world, seed, false, sabotage);
     world.applications().shares_partitions = seed % 4 == 2;
     world.complete(Task::Work(MS), 30)?;

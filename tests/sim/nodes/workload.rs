@@ -266,7 +266,11 @@ impl Workload {
             (Phase::Load, Role::Counter) => self.count(one % COUNTERS.len()),
             (Phase::Load, Role::Writer) if other < 2 => (Step::Write, format!("INCR c{cached}")),
             (Phase::Load, Role::Writer) => {
-                (Step::Wait(serial), format!("SET w {serial};WAIT {} {timeout}", other - 1))
+                // Each has its own key, since the write of a lost connection can arrive after later ones.
+                (
+                    Step::Wait(serial),
+                    format!("SET {{w}}{serial} {serial};WAIT {} {timeout}", other - 1),
+                )
             }
             (Phase::Load, Role::Tracker) if is_new => {
                 (Step::Subscribe, "HELLO 3;CLIENT TRACKING on".into())
@@ -380,7 +384,8 @@ impl Workload {
             }
             Step::Wait(value) if self.crashed_at.is_none_or(|at| at < request.sent_at) => {
                 let overstated = i64::from(self.sabotage == Some(Sabotage::OverstateReplicas));
-                if last.number().ok_or("no count")? + overstated >= copies("w", value) as i64 {
+                let copies = copies(&format!("{{w}}{value}"), value);
+                if last.number().ok_or("no count")? + overstated >= copies as i64 {
                     return Err("WAIT counts a replica without the write".into());
                 }
             }

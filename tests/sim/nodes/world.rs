@@ -283,7 +283,7 @@ impl World {
     }
 }
 
-/// Whether a shard of `node` holds `value`, or a later number, under `key`. A standalone node does.
+/// Whether a shard of `node` holds `value` under `key`. A standalone node does.
 fn holds(node: &mut SimNode, key: &str, value: u64) -> bool {
     node.state.config.cluster.is_none()
         || (0..node.state.config.core_count()).any(|core| {
@@ -296,6 +296,6 @@ fn holds(node: &mut SimNode, key: &str, value: u64) -> bool {
             let Response::Hit(hit) = shard.execute_unseen(&get, now) else { return false };
             String::from_utf8_lossy(&hit.value.to_vec())
                 .parse()
-                .is_ok_and(|held: u64| held >= value)
+                .is_ok_and(|held: u64| held == value)
         })
 }
