@@ -59,8 +59,8 @@ pub use progress::{Pace, SliceProgress};
 pub use relocation::LocatedBlock;
 pub use scores::{read as read_score, write as write_score, written as written_score};
 use sequence::Sequence;
-pub use sequence::WIDE_BLOCK_BYTES_MAX;
 use sequence::fixed_width::Even;
+pub use sequence::{WIDE_BLOCK_BYTES_MAX, hash as member_hash};
 pub use streams::{Kept, Trim, name_missing_group};
 pub use thresholds::Thresholds;
 

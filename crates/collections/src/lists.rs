@@ -65,8 +65,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// LPOP, RPOP.
     pub(crate) fn pop(&mut self, from_front: bool) -> Outcome {
-        let wanted = self.wanted()?;
-        if self.arguments.next().is_some() {
+        let wanted = if self.arguments.0.is_empty() { None } else { self.wanted()? };
+        if !self.arguments.0.is_empty() {
             return Err(match from_front {
                 true => "ERR wrong number of arguments for 'lpop' command",
                 false => "ERR wrong number of arguments for 'rpop' command",

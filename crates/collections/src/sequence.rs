@@ -74,6 +74,9 @@ pub(crate) struct Sequence {
     /// No score is higher. Known once an element has been appended, so that scores which
     /// keep growing, such as times, need no search.
     score_max: Option<f64>,
+    /// No hash is higher, in an element or as the order of a block. Known once the highest has started a block, so
+    /// that elements which come in the order of their hashes need no search.
+    hash_max: Option<u64>,
     /// Whether the blocks are known to hold only members that allow a [`text_search`].
     is_text: bool,
 }
@@ -83,7 +86,7 @@ const POSITION_SHIFT: u32 = 16;
 
 /// The 48-bit hash of a member or field.
 #[inline]
-pub(crate) fn hash(name: &[u8], seed: u64) -> u64 {
+pub fn hash(name: &[u8], seed: u64) -> u64 {
     xxh3_64_with_seed(name, seed) >> 16
 }
 
@@ -134,6 +137,7 @@ impl Sequence {
             is_timed: false,
             is_replicated: true,
             score_max: None,
+            hash_max: None,
             is_text: false,
         }
     }
@@ -227,6 +231,7 @@ impl Sequence {
     /// The blocks, for a change that adds no element.
     pub(crate) fn blocks_to_rearrange(&mut self) -> &mut Blocks {
         self.score_max = None;
+        self.hash_max = None;
         &mut self.blocks
     }
 
@@ -600,8 +605,7 @@ impl Sequence {
             cursor = self.make_space(cursor, element.len(), memory)?;
         }
         self.record_score(cursor, element);
-        self.splice(cursor, 0, element, memory);
-        self.blocks.update(cursor.place, |block| block.count += 1);
+        self.splice_elements(cursor, 0, element, 1, memory);
         self.label(cursor.place, memory);
         Ok(())
     }
@@ -639,16 +643,19 @@ impl Sequence {
             place = self.hashed_place(hash);
         }
         let at = self.blocks.get(place).bytes as usize;
-        self.splice(Cursor { place, at }, 0, element, memory);
-        self.blocks.update(place, |block| block.count += 1);
+        self.splice_elements(Cursor { place, at }, 0, element, 1, memory);
+        self.hash_max = self.hash_max.map(|highest| highest.max(hash));
         self.label(place, memory);
         Ok(())
     }
 
     /// The element called `name`. A score-ordered sequence must be packed.
     pub(crate) fn find(&self, name: &[u8], seed: u64, memory: &impl Memory) -> Option<Found> {
-        let place =
-            if self.is_packed() { Place::default() } else { self.hashed_place(hash(name, seed)) };
+        let place = match (!self.is_packed()).then(|| hash(name, seed)) {
+            None => Place::default(),
+            Some(hash) if self.is_highest(hash) => return None,
+            Some(hash) => self.blocks.last_up_to(hash),
+        };
         if let Some(found) = self.find_text(place, name, memory) {
             return found
                 .map(|it| Found { cursor: Cursor { place, at: it.start }, bytes: it.len() });
@@ -788,7 +795,13 @@ impl Sequence {
     /// The block whose hash range contains `hash`.
     #[inline]
     fn hashed_place(&self, hash: u64) -> Place {
-        self.blocks.last_up_to(hash)
+        if self.is_highest(hash) { self.blocks.last() } else { self.blocks.last_up_to(hash) }
+    }
+
+    /// Whether `hash` is known to be higher than all in the blocks.
+    #[inline]
+    fn is_highest(&self, hash: u64) -> bool {
+        self.hash_max.is_some_and(|highest| highest < hash)
     }
 
     /// The size of a block for `bytes`. Only a short sequence has blocks below the normal size, since
@@ -814,9 +827,21 @@ impl Sequence {
 
     /// Replaces `old` bytes at `cursor` with `new`. The block must have enough free space.
     fn splice(&mut self, cursor: Cursor, old: usize, new: &[u8], memory: &mut impl Memory) {
+        self.splice_elements(cursor, old, new, 0, memory);
+    }
+
+    /// Like `splice`, and records that the block has `gained` elements.
+    fn splice_elements(
+        &mut self,
+        cursor: Cursor,
+        old: usize,
+        new: &[u8],
+        gained: i32,
+        memory: &mut impl Memory,
+    ) {
         let block = self.blocks.get(cursor.place);
         let (used, bytes) = (block.bytes as usize, memory.bytes_mut(block.id));
-        if old != new.len() {
+        if old != new.len() && cursor.at + old < used {
             bytes.copy_within(cursor.at + old..used, cursor.at + new.len());
         }
         bytes[cursor.at..cursor.at + new.len()].copy_from_slice(new);
@@ -824,6 +849,7 @@ impl Sequence {
         let starts_over = cursor.at == 0 && length > 0 && !self.layout.is_hashed();
         let order = starts_over.then(|| self.layout.order(&bytes[..length]));
         self.blocks.update(cursor.place, |block| {
+            block.count = block.count.strict_add_signed(gained);
             block.bytes = length as u32;
             block.order = order.unwrap_or(block.order);
         });
@@ -836,8 +862,7 @@ impl Sequence {
             self.packed_count -= count;
             return;
         }
-        self.splice(cursor, bytes, b"", memory);
-        self.blocks.update(cursor.place, |block| block.count -= count as u32);
+        self.splice_elements(cursor, bytes, b"", -(count as i32), memory);
         self.label(cursor.place, memory);
         let block = *self.blocks.get(cursor.place);
         if block.count == 0 {

@@ -2,15 +2,18 @@
 //!
 //! Members are stored in score order. A set with many members also has a [`name_index`].
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use crate::command_context::{CommandContext, Outcome, Refusal, SYNTAX};
-use crate::layout::{SCORE_BYTES, are_equal, compare, member, push_ranked, score, stored_bytes};
+use crate::layout::{
+    SCORE_BYTES, are_equal, compare, member, push_ranked, score, stored_bytes, string,
+};
 use crate::long_reply::{Shown, reply_member};
 use crate::memory::Memory;
 use crate::progress::{Pace, Removal};
 use crate::scores::{read, reply_score};
-use crate::sequence::{Cursor, Reading, Sequence, hash};
+use crate::sequence::{Reading, Sequence, hash};
 use name_index::Entry;
 use ranges::{Bound, By, Selection, between};
 use ringlane_types::ValueType;
@@ -31,21 +34,18 @@ const FILL_BYTES_MIN: usize = 256;
 const FILLED_COUNT_MAX: usize = 512;
 
 /// What a command that adds many members knows of a small set, so that most need no search.
-struct Filling<'n> {
+struct Filling {
     /// A Bloom filter of the names.
     names: [u128; 32],
-    /// No member of the set follows this one. `None` unless the set was empty.
-    last: Option<(f64, &'n [u8])>,
 }
 
-impl<'n> Filling<'n> {
+impl Filling {
     /// `None` unless reading all of `set` costs less than searching it for the members of these `pairs`.
     fn of(set: &Sequence, pairs: Arguments<'_>, seed: u64, memory: &impl Memory) -> Option<Self> {
         let is_small = set.count() <= FILLED_COUNT_MAX && set.bytes() <= UNINDEXED_BYTES_MAX;
         (pairs.0.len() > FILL_BYTES_MIN && is_small && { pairs }.nth(set.count() / 8).is_some())
             .then_some(())?;
-        let last = (set.count() == 0).then_some((f64::NEG_INFINITY, &[][..]));
-        let mut filling = Self { names: [0; 32], last };
+        let mut filling = Self { names: [0; 32] };
         set.visit(0, memory, |element| {
             filling.is_surely_new(hash(member(element), seed));
             true
@@ -59,13 +59,33 @@ impl<'n> Filling<'n> {
         let bit = 1 << (hash % 128);
         std::mem::replace(word, *word | bit) & bit == 0
     }
+}
 
-    /// Adds a member. True if it follows all earlier ones.
-    fn is_last(&mut self, score: f64, name: &'n [u8]) -> bool {
-        let Some(last) = &mut self.last else { return false };
-        let is_last = score > last.0 || compare((score, name), *last).is_gt();
+/// A member that none in the set follows, so that a command that adds many in order needs no search for their places.
+struct Last<'n> {
+    score: f64,
+    name: Cow<'n, [u8]>,
+}
+
+impl<'n> Last<'n> {
+    /// `None` for few `pairs`, and if the last member of `set` is too long to read.
+    fn of(set: &Sequence, pairs: Arguments<'_>, memory: &impl Memory) -> Option<Self> {
+        (pairs.0.len() > FILL_BYTES_MIN).then_some(())?;
+        let Some(index) = set.count().checked_sub(1) else {
+            return Some(Self { score: f64::NEG_INFINITY, name: Cow::default() });
+        };
+        let element = set.beginning_after(set.seek(index, memory), memory)?;
+        let (start, end) = string(&element[SCORE_BYTES..]);
+        let name = element[SCORE_BYTES..].get(start..end)?;
+        Some(Self { score: score(element), name: Cow::Owned(name.to_vec()) })
+    }
+
+    /// Takes a member that may get this score. True if it follows all earlier ones.
+    fn advance(&mut self, score: f64, name: &'n [u8]) -> bool {
+        let is_last =
+            score > self.score || compare((score, name), (self.score, &self.name)).is_gt();
         if is_last {
-            *last = (score, name);
+            *self = Self { score, name: Cow::Borrowed(name) };
         }
         is_last
     }
@@ -127,14 +147,12 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         Some((entry.score, Some(entry)))
     }
 
-    /// Inserts a member into the score order.
-    fn insert_ranked(&mut self, name: &[u8], value: f64) -> Outcome {
-        let cursor = Bound::Member(value, name).locate(&self.collection.elements, self.memory);
-        self.insert_at(cursor, name, value)
-    }
-
+    /// Inserts a member into the score order. That needs no search if it is known that the member `is_last`.
     #[inline]
-    fn insert_at(&mut self, cursor: Cursor, name: &[u8], value: f64) -> Outcome {
+    fn insert_ranked(&mut self, name: &[u8], value: f64, is_last: bool) -> Outcome {
+        let set = &self.collection.elements;
+        let cursor =
+            if is_last { set.end() } else { Bound::Member(value, name).locate(set, self.memory) };
         self.element.clear();
         push_ranked(&mut self.element, value, name);
         self.collection.elements.insert(cursor, &self.element, self.memory)?;
@@ -149,11 +167,11 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         self.has_changed = true;
     }
 
-    /// Adds a member that the set does not have. A small set needs no search if it is known to be the `last`.
+    /// Adds a member that the set does not have.
     fn insert_member(&mut self, name: &[u8], value: f64, is_last: bool) -> Outcome {
         self.check(name)?;
         if self.collection.has_name_index() {
-            return self.insert_indexed(name, value);
+            return self.insert_indexed(name, value, is_last);
         }
         let set = &mut self.collection.elements;
         let thresholds = &self.context.thresholds;
@@ -163,11 +181,12 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             set.spread(self.memory)?;
         }
         if count > thresholds.zset_entries as usize || bytes > UNINDEXED_BYTES_MAX {
-            return (self.build_name_index().and_then(|()| self.insert_indexed(name, value)))
-                .inspect_err(|_| self.collection.scores.clear(self.memory));
+            return (self
+                .build_name_index()
+                .and_then(|()| self.insert_indexed(name, value, is_last)))
+            .inspect_err(|_| self.collection.scores.clear(self.memory));
         }
-        let end = set.end();
-        if is_last { self.insert_at(end, name, value) } else { self.insert_ranked(name, value) }
+        self.insert_ranked(name, value, is_last)
     }
 
     /// Gives a member of a set without an index another score.
@@ -175,9 +194,9 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         if self.collection.is_packed() {
             // Removing first frees space, so the set stays packed.
             self.remove_ranked_member(name, old);
-            return self.insert_ranked(name, new);
+            return self.insert_ranked(name, new, false);
         }
-        self.insert_ranked(name, new)?;
+        self.insert_ranked(name, new, false)?;
         self.remove_ranked_member(name, old);
         Ok(())
     }
@@ -213,12 +232,13 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         name: &[u8],
         given: f64,
         conditions: Conditions,
+        is_last: bool,
     ) -> Result<Scored, Refusal> {
         let Some((old, listed)) = self.find_member(name) else {
             if conditions.only_present {
                 return Ok(Scored::Refused);
             }
-            self.insert_member(name, given, false)?;
+            self.insert_member(name, given, is_last)?;
             return Ok(Scored::New(given));
         };
         let new = if conditions.adds { old + given } else { given };
@@ -273,14 +293,15 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             true => None,
             false => Filling::of(&self.collection.elements, self.arguments, seed, self.memory),
         };
+        let mut end = Last::of(&self.collection.elements, self.arguments, self.memory);
         let counted = self.for_arguments(|run| {
             let (score, name) = (run.argument()?, run.argument()?);
             let score = read(score).ok_or(NO_FLOAT)?;
-            let is_last = filling.as_mut().is_some_and(|it| it.is_last(score, name));
+            let is_last = end.as_mut().is_some_and(|it| it.advance(score, name));
             last = if filling.as_mut().is_some_and(|it| it.is_surely_new(hash(name, seed))) {
                 run.insert_member(name, score, is_last).map(|()| Scored::New(score))?
             } else {
-                run.put_score(name, score, conditions)?
+                run.put_score(name, score, conditions, is_last)?
             };
             Ok(conditions.count(last))
         })?;
@@ -300,7 +321,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let given = read(given).ok_or(NO_FLOAT)?;
         let conditions = Conditions { adds: true, ..Conditions::default() };
         let (Scored::New(score) | Scored::Changed(score) | Scored::Same(score)) =
-            self.put_score(name, given, conditions)?
+            self.put_score(name, given, conditions, false)?
         else {
             unreachable!("it has no conditions");
         };

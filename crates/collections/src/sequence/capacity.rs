@@ -94,14 +94,26 @@ impl Sequence {
             return Ok(());
         }
         let elements = self.hashes_of(place, seed, memory);
+        if self.blocks.next(place).is_none() && elements.iter().all(|(hash, _)| *hash < new) {
+            // Start a new block instead of splitting, so that growth in the order of the hashes moves nothing.
+            let id = memory.allocate(BLOCK_BYTES.max(more)).ok_or(NoMemory)?;
+            let fresh = Block { id, count: 0, bytes: 0, order: new };
+            let place = self.blocks.insert(place, false, fresh);
+            self.label_new(place, memory);
+            self.hash_max = Some(new);
+            return Ok(());
+        }
         if self.share_hashed((place, &elements), more, memory) {
             return Ok(());
         }
         let mut hashes: Vec<u64> = elements.iter().map(|(hash, _)| *hash).chain([new]).collect();
-        hashes.sort_unstable();
-        let middle = hashes[hashes.len() / 2];
-        let Some(&border) = hashes.iter().find(|hash| **hash >= middle && **hash > hashes[0])
-        else {
+        let half = hashes.len() / 2;
+        let (lower, &mut middle, upper) = hashes.select_nth_unstable(half);
+        let border = match lower.iter().any(|hash| *hash < middle) {
+            true => Some(middle),
+            false => upper.iter().copied().filter(|hash| *hash > middle).min(),
+        };
+        let Some(border) = border else {
             // All hashes are equal, so the block cannot be split.
             return self.widen(place, used + more, memory);
         };

@@ -42,7 +42,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let counted = self.for_arguments(|run| {
             let score = point(&mut run.arguments)?.score();
             let name = run.argument()?;
-            Ok(conditions.count(run.put_score(name, score, conditions)?))
+            Ok(conditions.count(run.put_score(name, score, conditions, false)?))
         })?;
         self.reply.integer(counted);
         Ok(())

@@ -35,6 +35,8 @@ pub(super) struct Entry {
 /// What the entries need for a member that is about to get a score.
 struct Arrival {
     is_abbreviated: bool,
+    /// Whether the member is known to follow all others.
+    is_last: bool,
     /// The abbreviated member that has this score already.
     tied: Option<(Vec<u8>, f64)>,
 }
@@ -149,14 +151,17 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let is_abbreviated = self.abbreviates(name);
         let other =
             (is_abbreviated || set.has_abbreviations()).then(|| set.first_with(value, self.memory));
-        let Some(other) = other.flatten() else { return Arrival { is_abbreviated, tied: None } };
+        let Some(other) = other.flatten() else {
+            return Arrival { is_abbreviated, is_last: false, tied: None };
+        };
         let (start, end) = string(&other[SCORE_BYTES..]);
         let other =
             ABBREVIATED_BYTES.contains(&(end - start)).then(|| (member(other), score(other)));
         let tied = other.filter(|(name, value)| {
             set.find_abbreviated(name, *value, self.context.seed, self.memory).is_some()
         });
-        Arrival { is_abbreviated: false, tied: tied.map(|(name, value)| (name.to_vec(), value)) }
+        let tied = tied.map(|(name, value)| (name.to_vec(), value));
+        Arrival { is_abbreviated: false, is_last: false, tied }
     }
 
     /// Encodes an entry in the scratch buffer.
@@ -219,16 +224,17 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     }
 
     /// Adds a member to the index and to the score order, or to neither.
-    fn insert_both(&mut self, name: &[u8], value: f64, is_abbreviated: bool) -> Outcome {
+    fn insert_both(&mut self, name: &[u8], value: f64, arrival: &Arrival) -> Outcome {
+        let Arrival { is_abbreviated, is_last, .. } = *arrival;
         self.add_entry_of(name, value, is_abbreviated)?;
-        self.insert_ranked(name, value)
+        self.insert_ranked(name, value, is_last)
             .inspect_err(|_| self.remove_entry_of(name, value, is_abbreviated))
     }
 
     /// Adds a member to a set that has an index.
-    pub(super) fn insert_indexed(&mut self, name: &[u8], value: f64) -> Outcome {
-        let arrival = self.arrival(name, value);
-        self.arrive(&arrival, |run| run.insert_both(name, value, arrival.is_abbreviated))
+    pub(super) fn insert_indexed(&mut self, name: &[u8], value: f64, is_last: bool) -> Outcome {
+        let arrival = Arrival { is_last, ..self.arrival(name, value) };
+        self.arrive(&arrival, |run| run.insert_both(name, value, &arrival))
     }
 
     /// Gives the member of an `entry` another score.
@@ -237,12 +243,12 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let arrival = self.arrival(name, new);
         self.arrive(&arrival, |run| {
             if arrival.is_abbreviated != is_abbreviated {
-                run.insert_both(name, new, arrival.is_abbreviated)?;
+                run.insert_both(name, new, &arrival)?;
                 run.remove_ranked_member(name, old);
                 run.remove_entry_of(name, old, is_abbreviated);
                 return Ok(());
             }
-            run.insert_ranked(name, new)?;
+            run.insert_ranked(name, new, false)?;
             run.remove_ranked_member(name, old);
             if arrival.tied.is_some() {
                 found = run.entry_of(name, old, is_abbreviated);
