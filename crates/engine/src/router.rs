@@ -22,6 +22,7 @@ use ringlane_types::time::Instant;
 /// The placement of keys on this node, and the settings that it follows.
 pub(crate) struct Router {
     config: EngineConfig,
+    member_seed: u64,
     pinned: Databases,
     databases: DatabaseMap,
     /// See [`Engine::order_events`](crate::Engine::order_events).
@@ -32,6 +33,7 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn new(config: EngineConfig) -> Self {
         Self {
+            member_seed: config.hash_secret.member_seed(),
             config,
             pinned: Databases::NONE,
             databases: DatabaseMap::default(),
@@ -163,6 +165,7 @@ impl Router {
             reply_bytes_max: self.item_bytes_max(),
             default_ttl: self.config.default_ttl,
             hash_seed: self.config.hash_seed,
+            member_seed: self.member_seed,
             core_count: self.config.core_count,
             pinned: Some(self.pinned),
             orders_events: self.orders_events,

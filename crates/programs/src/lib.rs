@@ -24,6 +24,7 @@ mod geo_store;
 mod group_read;
 mod lookups;
 mod members;
+mod merging;
 mod moving;
 mod name;
 mod options;

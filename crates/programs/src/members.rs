@@ -1,23 +1,25 @@
 //! Accumulates the members of a set operation's result, and encodes them as a reply.
 //!
-//! A few members are listed, and sorted at once. More are kept in B-trees, which grow without pauses and need no
-//! hash secret.
+//! Members are listed, and sorted at once. A reply can have too many for that, so it keeps more in B-trees, which
+//! grow without pauses.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
 use crate::name::Name;
 use crate::reader::Element;
 use crate::requester::{BATCH, BATCH_BYTES, Requester, Step, Stop};
-use ringlane_collections::{score_order, write_score};
+use ringlane_collections::{member_hash, score_order, write_score};
 use ringlane_types::data::DataWriter;
 
 /// The overhead of a member in a tree, in bytes.
 const MEMBER_BYTES: usize = 80;
-/// Maximum members that are sorted at once, and the bytes of their names.
+/// Maximum members of a reply that are sorted at once, and the bytes of their names.
 const LISTED_MAX: usize = 512;
 const LISTED_BYTES_MAX: usize = 16 << 10;
+/// Listed members need no work to be taken, so their batches can be larger.
+const LISTED_BATCH: usize = 2 * BATCH;
 /// The minimum overhead of a member in a reply.
 const REPLIED_BYTES: usize = 6;
 
@@ -69,8 +71,12 @@ pub(crate) struct Members {
     pub(crate) has_scores: bool,
     /// Whether a member can be added more than once.
     pub(crate) may_repeat: bool,
+    /// Whether the members are stored before they are too many to list.
+    pub(crate) are_stored: bool,
+    /// The secret seed of their hashes.
+    pub(crate) seed: u64,
     /// The members while they are few. Once these `are_sorted`, none is repeated.
-    listed: Vec<Element>,
+    listed: VecDeque<Element>,
     are_sorted: bool,
     by_name: BTreeMap<Name, f64>,
     /// The members that have been sorted by score for the reply.
@@ -94,7 +100,7 @@ impl Members {
     /// The memory that the members use, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.name_bytes
-            + size_of_val(&self.listed[..])
+            + size_of::<Element>() * self.listed.len()
             + MEMBER_BYTES * (self.count() - self.listed.len())
     }
 
@@ -113,14 +119,12 @@ impl Members {
         self.name_bytes += batch.iter().map(|element| element.name.len()).sum::<usize>();
         self.are_sorted = false;
         if self.listed.is_empty() {
-            self.listed = batch;
+            self.listed = batch.into();
         } else {
             self.listed.extend(batch);
         }
-        if self.by_name.is_empty()
-            && self.listed.len() <= LISTED_MAX
-            && self.name_bytes <= LISTED_BYTES_MAX
-        {
+        let are_few = self.listed.len() <= LISTED_MAX && self.name_bytes <= LISTED_BYTES_MAX;
+        if self.are_stored || are_few && self.by_name.is_empty() {
             return;
         }
         for Element { name, score } in mem::take(&mut self.listed) {
@@ -146,38 +150,43 @@ impl Members {
         if mem::replace(&mut self.are_sorted, true) {
             return;
         }
-        if self.may_repeat {
-            self.combine_listed();
-        }
+        self.combine_listed();
+        let listed = self.listed.make_contiguous();
         if self.has_scores {
             // The sources are in this order too, so the members come in runs, which a stable sort merges.
             let order = |element: &Element| score_order(element.score);
-            self.listed.sort_by(|one, other| {
+            listed.sort_by(|one, other| {
                 order(one).cmp(&order(other)).then_with(|| one.name.cmp(&other.name))
             });
         } else if self.may_repeat {
-            self.listed.sort_by(|one, other| one.name.cmp(&other.name));
+            listed.sort_by(|one, other| one.name.cmp(&other.name));
         }
     }
 
-    /// Combines the listed members of one name in the order of their arrival. They are so few that the hash needs no secret.
-    fn combine_listed(&mut self) {
-        const SLOTS: usize = 2 * LISTED_MAX;
-        let mut places = [u16::MAX; SLOTS];
+    /// Combines the listed members of one name in the order of their arrival.
+    pub(crate) fn combine_listed(&mut self) {
+        if !self.may_repeat {
+            return;
+        }
+        let listed = self.listed.make_contiguous();
+        let mut places = vec![u32::MAX; (2 * listed.len()).next_power_of_two()];
+        let mask = places.len() - 1;
         let mut kept = 0;
-        for at in 0..self.listed.len() {
-            let (earlier, rest) = self.listed.split_at_mut(at);
+        for at in 0..listed.len() {
+            let (earlier, rest) = listed.split_at_mut(at);
             let element = &mut rest[0];
-            let mut slot = element.name.hash() as usize % SLOTS;
-            while earlier.get(usize::from(places[slot])).is_some_and(|it| it.name != element.name) {
-                slot = (slot + 1) % SLOTS;
+            let mut slot = member_hash(&element.name, self.seed) as usize & mask;
+            while earlier.get(places[slot] as usize).is_some_and(|it| it.name != element.name) {
+                slot = (slot + 1) & mask;
             }
-            if let Some(first) = earlier.get_mut(usize::from(places[slot])) {
+            if let Some(first) = earlier.get_mut(places[slot] as usize) {
                 self.name_bytes -= element.name.len();
                 first.score = self.aggregate.of(first.score, element.score);
             } else {
-                places[slot] = kept as u16;
-                self.listed.swap(kept, at);
+                places[slot] = kept as u32;
+                if kept < at {
+                    listed.swap(kept, at);
+                }
                 kept += 1;
             }
         }
@@ -188,9 +197,17 @@ impl Members {
     pub(crate) fn take(&mut self) -> Vec<Element> {
         if !self.listed.is_empty() {
             self.sort_listed();
-            let rest = self.listed.split_off(self.listed.len().min(BATCH));
-            self.name_bytes = rest.iter().map(|element| element.name.len()).sum();
-            return mem::replace(&mut self.listed, rest);
+            let mut count = 0;
+            let mut bytes = 0;
+            while count < self.listed.len().min(LISTED_BATCH) && bytes < BATCH_BYTES {
+                bytes += self.listed[count].name.len();
+                count += 1;
+            }
+            self.name_bytes -= bytes;
+            return match count == self.listed.len() {
+                true => mem::take(&mut self.listed).into(),
+                false => self.listed.drain(..count).collect(),
+            };
         }
         let (mut batch, before) = (Vec::with_capacity(self.count().min(BATCH)), self.name_bytes);
         let are_ranked = self.by_name.is_empty();

@@ -165,7 +165,9 @@ impl Due {
             |key, function, arguments, role| MoveRequest { key, function, arguments, role };
         let none = Arguments::default();
         let mut member = arguments;
-        member.next();
+        if !member.0.is_empty() {
+            member.next();
+        }
         let member = Arguments(&arguments.0[..arguments.0.len() - member.0.len()]);
         if let Self::ReadEnd { push, pop } = self
             && keys.peek(source, pop == LPop, reply).is_some()

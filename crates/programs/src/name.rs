@@ -3,8 +3,6 @@
 use std::cmp::Ordering;
 use std::ops::Deref;
 
-use xxhash_rust::xxh3::xxh3_64;
-
 const SHORT_BYTES_MAX: usize = 23;
 
 /// Bytes that sort as a slice does.
@@ -13,17 +11,6 @@ pub(crate) enum Name {
     /// The bytes, then zeros, and at last the length. Two of these compare as a few numbers.
     Short([u8; SHORT_BYTES_MAX + 1]),
     Long(Box<[u8]>),
-}
-
-impl Name {
-    /// A hash that has no secret.
-    #[inline]
-    pub(crate) fn hash(&self) -> u64 {
-        match self {
-            Self::Short(padded) => xxh3_64(padded),
-            Self::Long(bytes) => xxh3_64(bytes),
-        }
-    }
 }
 
 impl From<&[u8]> for Name {

@@ -3,13 +3,16 @@
 //!
 //! An intersection reads its smallest source and looks each batch up in the other sources; a
 //! difference does the same with its first source. A union reads all sources. The result is
-//! accumulated in memory or, once it is large, in the target key. Members without scores that
-//! need no combining go straight to the reply or the target.
+//! accumulated in memory or, once it is large, in the target key. Members without scores go straight
+//! to the reply if they cannot repeat, and to a large target through a [`Merge`].
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::mem;
 
 use crate::members::{Aggregate, Members, Shown, or_zero};
+use crate::merging::Merge;
 use crate::options::{NO_KEYS, SYNTAX, at_least, choice, is, keys, number, word};
 use crate::reader::{Element, Measuring, Reader, counter, scores};
 use crate::requester::{BATCH, Requester, Step, Stop, Work};
@@ -22,6 +25,8 @@ use ringlane_types::program::{ProgramCall, ProgramKind};
 
 /// The size of the members, in bytes, above which they are accumulated in the target key.
 const GATHERED_BYTES_MAX: usize = 256 << 10;
+/// A set with more members keeps no order of its own by default, even if they are integers.
+const ORDERED_MAX: usize = 512;
 const AGGREGATES: [(&str, Aggregate); 4] = [
     ("SUM", Aggregate::Sum),
     ("MIN", Aggregate::Min),
@@ -51,6 +56,8 @@ struct Source {
     weight: f64,
     value_type: ValueType,
     count: usize,
+    /// From the first read until the last.
+    reader: Option<Box<Reader>>,
 }
 
 /// The next step. The numbers are indexes of sources.
@@ -74,9 +81,10 @@ pub(crate) struct Algebra {
     purpose: Use,
     due: Due,
     measuring: Measuring,
-    /// The source that is being read.
-    reading: usize,
-    reader: Reader,
+    /// The sources that have more to read, each after the hash up to which a merge has its members.
+    unread: BinaryHeap<Reverse<(u64, usize)>>,
+    /// Takes the place of `members` for a large set.
+    merge: Option<Merge>,
     /// Some source has taken more than one batch.
     is_long: bool,
     batch: Vec<Element>,
@@ -104,7 +112,7 @@ impl Algebra {
         };
         let mut arguments = call.arguments;
         call.target().inspect(|_| _ = arguments.next());
-        let source = |key| Source { key, weight: 1.0, value_type: Set, count: 0 };
+        let source = |key| Source { key, weight: 1.0, value_type: Set, count: 0, reader: None };
         let mut algebra = Self {
             operator,
             sources: source_keys(call.kind, has_scores, &mut arguments)?
@@ -114,8 +122,8 @@ impl Algebra {
             purpose,
             due: Due::Measure(0),
             measuring: Measuring::default(),
-            reading: 0,
-            reader: Reader::default(),
+            unread: BinaryHeap::new(),
+            merge: None,
             is_long: false,
             batch: Vec::new(),
             members: Members::default(),
@@ -125,6 +133,7 @@ impl Algebra {
         algebra.read_options(arguments)?;
         algebra.members.may_repeat = operator == Union;
         algebra.members.has_scores = has_scores;
+        algebra.members.are_stored = matches!(algebra.purpose, Use::Stored(_));
         Ok(algebra)
     }
 
@@ -172,32 +181,56 @@ impl Algebra {
             return Ok(Due::Deliver);
         }
         self.sources.retain(|source| source.count > 0);
-        Ok(self.begin_reading(0))
+        self.begin_reading(requester).map(|()| Due::Read)
     }
 
-    fn begin_reading(&mut self, at: usize) -> Due {
-        match self.sources.get(at).filter(|_| at == 0 || self.operator == Operator::Union) {
-            Some(source) => {
-                self.reader = Reader::new(&source.key, source.value_type, 0..source.count);
-                self.reading = at;
-                Due::Read
-            }
-            None if self.is_long => Due::Verify(0),
-            None => Due::Deliver,
+    fn begin_reading(&mut self, requester: &Requester) -> Step {
+        let is_union = self.operator == Operator::Union;
+        let read = if is_union { &self.sources[..] } else { &self.sources[..1] };
+        let count = read.iter().fold(0, |sum: usize, it| sum.saturating_add(it.count));
+        self.unread.extend((0..read.len()).map(|at| Reverse((0, at))));
+        self.members.seed = requester.context.member_seed;
+        let Use::Stored(target) = &self.purpose else { return Ok(()) };
+        let is_large = count > if is_union { BATCH } else { ORDERED_MAX };
+        if is_large && !self.members.has_scores && !target.is_staged() {
+            self.merge = Some(Merge::default());
+        } else if is_union {
+            // More capacity means a restart, which wastes the least before anything is read.
+            let largest = read.last().map_or(0, |it| it.count);
+            let expected = largest.saturating_mul(2).min(count);
+            requester
+                .fits(expected.saturating_mul(size_of::<Element>()).min(GATHERED_BYTES_MAX))?;
         }
+        Ok(())
     }
 
     fn read(&mut self, requester: &mut Requester) -> Step<Due> {
-        if self.reader.is_done() {
-            return Ok(self.begin_reading(self.reading + 1));
-        }
-        self.batch = self.reader.read(requester)?;
-        self.is_long |= !self.reader.is_done();
-        let weight = self.sources[self.reading].weight;
+        let Some(&Reverse((mut front, at))) = self.unread.peek() else {
+            if let Some(merge) = &mut self.merge {
+                requester.work += merge.sort() / 4;
+                merge.release(u64::MAX);
+            }
+            return Ok(if self.is_long { Due::Verify(0) } else { Due::Deliver });
+        };
+        let Source { key, weight, value_type, count, reader } = &mut self.sources[at];
+        let open = reader.get_or_insert_with(|| Reader::new(key, *value_type, 0..*count).into());
+        self.batch = open.read(requester)?;
+        reader.take_if(|it| it.is_done());
+        self.is_long |= reader.is_some();
+        let aggregate = self.members.aggregate;
         self.batch
             .iter_mut()
-            .for_each(|it| it.score = or_zero(self.members.aggregate.weighted(it.score, weight)));
-        if self.operator == Operator::Union { self.gather(requester) } else { Ok(Due::LookUp(1)) }
+            .for_each(|it| it.score = or_zero(aggregate.weighted(it.score, *weight)));
+        let is_union = self.operator == Operator::Union;
+        if is_union && let Some(merge) = &mut self.merge {
+            requester.work += self.batch.len().div_ceil(2);
+            front = front.max(merge.add(mem::take(&mut self.batch), self.members.seed));
+        }
+        self.unread.pop();
+        if reader.is_some() {
+            self.unread.push(Reverse((front, at)));
+        }
+        if is_union { self.gather(requester) } else { Ok(Due::LookUp(1)) }
     }
 
     fn look_up(&mut self, requester: &mut Requester, at: usize) -> Step<Due> {
@@ -228,35 +261,36 @@ impl Algebra {
         if matches!(self.purpose, Use::Replied(Shown::Set)) && !self.members.may_repeat {
             return self.members.add_to_reply(requester, &batch).map(|()| Due::Read);
         }
+        if let Some(merge) = &mut self.merge {
+            merge.add(batch, self.members.seed);
+            if !merge.is_due() {
+                return Ok(Due::Read);
+            }
+            requester.work += merge.sort() / 4;
+            let waits = self.operator == Operator::Union && can_hold(requester, merge.bytes_max())?;
+            let front = self.unread.peek().filter(|_| waits);
+            merge.release(front.map_or(u64::MAX, |Reverse((hash, _))| *hash));
+            return Ok(Due::Spill);
+        }
         self.members.add(batch);
         if let Use::Replied(_) = self.purpose {
             return self.members.check_capacity(requester).map(|()| Due::Read);
         }
-        let is_direct = matches!(&self.purpose, Use::Stored(target) if !target.is_staged());
-        let is_large = self.members.count() > BATCH;
-        if is_direct && is_large && !self.members.has_scores && self.has_few_repeats() {
-            // The target drops repeated members by itself.
-            self.members.may_repeat = false;
-            self.has_spilled = true;
-        }
         // After the first spill every batch spills, so that scores are added in the same order.
         let bytes = self.members.bytes();
-        self.has_spilled =
-            self.has_spilled || bytes > GATHERED_BYTES_MAX || !requester.fits(bytes)?;
+        if !self.has_spilled && bytes > GATHERED_BYTES_MAX.min(requester.context.capacity) {
+            requester.work += self.members.count() / 4;
+            self.members.combine_listed();
+            self.has_spilled = self.members.bytes() > bytes / 2 && !can_hold(requester, bytes)?;
+        }
         Ok(if self.has_spilled { Due::Spill } else { Due::Read })
-    }
-
-    /// Whether no member is gathered more than twice. Each repeat that reaches the target costs a lookup there,
-    /// and space in the log.
-    fn has_few_repeats(&self) -> bool {
-        self.operator != Operator::Union || self.sources.len() <= 2
     }
 
     /// Stores a batch of the accumulated members. Returns false if there are none.
     fn store(&mut self, requester: &mut Requester, all_is_read: bool) -> Step<bool> {
         let Use::Stored(target) = &mut self.purpose else { unreachable!("it has a target") };
         if self.batch.is_empty() {
-            self.batch = self.members.take();
+            self.batch = self.merge.as_mut().map_or_else(|| self.members.take(), Merge::take);
             self.is_merged =
                 all_is_read || !self.members.has_scores || self.operator != Operator::Union;
             return Ok(!self.batch.is_empty());
@@ -275,7 +309,9 @@ impl Algebra {
     }
 
     fn deliver(&mut self, requester: &mut Requester) -> Step {
-        let is_left = !self.batch.is_empty() || !self.members.is_empty();
+        let is_left = !self.batch.is_empty()
+            || !self.members.is_empty()
+            || self.merge.as_ref().is_some_and(Merge::has_released);
         match &mut self.purpose {
             Use::Replied(shown) => self.members.reply(requester, *shown),
             Use::Counted(count, _) => Err(Stop::count(*count)),
@@ -283,6 +319,11 @@ impl Algebra {
             Use::Stored(target) => target.finish(requester),
         }
     }
+}
+
+/// Whether this many bytes of members may stay in memory.
+fn can_hold(requester: &Requester, bytes: usize) -> Step<bool> {
+    Ok(bytes <= GATHERED_BYTES_MAX && requester.fits(bytes)?)
 }
 
 /// Parses the source keys, which follow the target in the arguments.

@@ -116,9 +116,6 @@ pub fn memory_limit_min(memory_bytes: u64) -> u64 {
     MEMORY_BYTES_MIN.max(4 * u64::from(page_bytes_for(memory_bytes)))
 }
 
-/// Input for deriving the collections' seed.
-const COLLECTION_SEED: u64 = 0xc011;
-
 /// The pieces of one chained value.
 #[derive(Default)]
 struct Chain {
@@ -201,7 +198,7 @@ impl Shard {
         assert!(core < core_count);
         let hash_secret: &HashSecret = hash_secret.borrow();
         let policy_seed = hash_secret.seed(core.into());
-        let seed = hash_secret.seed(COLLECTION_SEED);
+        let seed = hash_secret.member_seed();
         let mut items = Items::new(config, hash_secret.clone());
         let mut shard = Shard {
             has_work: false,

@@ -620,6 +620,16 @@ impl<'b> Iterator for Arguments<'b> {
         Some(argument)
     }
 
+    /// The default would try to parse the empty rest.
+    #[inline]
+    fn count(mut self) -> usize {
+        let mut count = 0;
+        while !self.0.is_empty() && self.next().is_some() {
+            count += 1;
+        }
+        count
+    }
+
     /// The default is not inlined, and costs twice as much.
     #[inline(always)]
     fn nth(&mut self, skipped: usize) -> Option<&'b [u8]> {

@@ -114,7 +114,9 @@ impl<'s> Iterator for EncodedResp<'s> {
             });
         }
         let mut strings = Arguments(self.0);
-        if let Some(bytes) = strings.next() {
+        if self.0.starts_with(b"$")
+            && let Some(bytes) = strings.next()
+        {
             self.0 = strings.0;
             return Some(DataItem::Bytes(bytes));
         }

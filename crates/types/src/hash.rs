@@ -112,6 +112,11 @@ impl HashSecret {
         KeyHash::of(&purpose.to_le_bytes(), self).0
     }
 
+    /// The seed with which all shards hash the members of their collections.
+    pub fn member_seed(&self) -> u64 {
+        self.seed(0xc011)
+    }
+
     /// Hashes for tables whose keys are chosen by clients or peers: no random state of their own,
     /// because the order of a map must not differ between runs under one secret.
     pub fn table_hasher(&self) -> ahash::RandomState {

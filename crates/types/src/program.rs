@@ -85,6 +85,8 @@ pub struct ProgramContext {
     pub default_ttl: Option<Duration>,
     /// The seed that maps keys to cores. Consecutive requests for one core are cheaper.
     pub hash_seed: u64,
+    /// The [secret seed](crate::hash::HashSecret::member_seed) of this node's collections.
+    pub member_seed: u64,
     /// The number of cores.
     pub core_count: u32,
     /// The databases that are kept whole on one core; `None` in a cluster.

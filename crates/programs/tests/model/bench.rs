@@ -18,7 +18,9 @@ pub struct Bench {
     pub capacity: (usize, usize),
     /// A key that vanishes before the request with this number.
     pub vanishing: Option<(usize, &'static str)>,
-    /// How many the last program has made.
+    /// What programs take for the seed of the shard's collections.
+    pub member_seed: u64,
+    /// How many requests the last program has made.
     pub requests: usize,
 }
 
@@ -45,8 +47,10 @@ fn list(words: &str) -> Vec<u8> {
 impl Bench {
     pub fn new(memory_bytes: u64, eviction: Eviction) -> Self {
         let config = ShardConfig { memory_bytes, item_bytes_max: 1 << 20, eviction };
-        let shard = Shard::new(&config, Rc::new(HashSecret::of_seed(7)), 0, 1);
-        Self { shard, capacity: (8 << 10, 8 << 20), vanishing: None, requests: 0 }
+        let secret = Rc::new(HashSecret::of_seed(7));
+        let member_seed = secret.member_seed();
+        let shard = Shard::new(&config, secret, 0, 1);
+        Self { shard, member_seed, capacity: (8 << 10, 8 << 20), vanishing: None, requests: 0 }
     }
 
     fn execute(&mut self, key: &[u8], operation: Operation<'_>) -> Response<'_> {
@@ -77,6 +81,7 @@ impl Bench {
             reply_bytes_max,
             default_ttl: None,
             hash_seed,
+            member_seed: self.member_seed,
             core_count,
             pinned: None,
             orders_events: false,

@@ -94,6 +94,36 @@ proptest! {
     }
 
     #[test]
+    fn large_sets_are_stored_whatever_their_order(
+        ranges in prop::collection::vec((0..1500u32, 0..2500u32), 1..6),
+        (kind, stored) in select(&[(ZInter, SInterStore), (ZUnion, SUnionStore), (ZDiff, SDiffStore)]),
+        width in select(&[1usize, 40, 700]),
+        target in select(&["k0", "t"]),
+        capacity_max in select(&[8usize << 10, 8 << 20]),
+        has_other_seed: bool,
+    ) {
+        let mut bench = bench();
+        let mut contents = Vec::new();
+        for (at, (first, count)) in ranges.iter().enumerate() {
+            let count = if width > 100 { count / 4 } else { *count };
+            let names = (*first..first + count).map(|it| format!("{it:0width$}"));
+            fill(&mut bench, SAdd, &format!("k{at}"), names.clone());
+            contents.push(Scores::from_iter(names.map(|name| (name, 1))));
+        }
+        let sources = Vec::from_iter(contents.iter().map(|it| (it, 1)));
+        let expected = Vec::from_iter(combined(kind, "SUM", &sources).into_keys());
+        bench.capacity.1 = capacity_max;
+        bench.member_seed += u64::from(has_other_seed);
+        let keys = String::from_iter((0..ranges.len()).map(|at| format!(" k{at}")));
+        prop_assert_eq!(bench.run(stored, &format!("{target}{keys}")), [expected.len().to_string()]);
+        prop_assert_eq!(bench.call(SCard, target, ""), [expected.len().to_string()]);
+        for some in expected.chunks(100) {
+            prop_assert_eq!(bench.call(SMIsMember, target, &some.join(" ")), vec!["1"; some.len()]);
+        }
+        bench.shard.check_invariants();
+    }
+
+    #[test]
     fn lists_are_sorted_as_vectors_are(
         mut list in prop::collection::vec(0..200u32, 0..400),
         (by, is_descending, gets) in any::<(bool, bool, bool)>(),
@@ -179,6 +209,18 @@ fn a_stored_union_writes_a_member_of_many_sources_once() {
     let reads = bench.requests;
     assert_eq!(bench.run(SUnionStore, &format!("t {sources}")), ["1"]);
     assert!(bench.requests <= reads + 4, "{} requests, of which {reads} read", bench.requests);
+}
+
+#[test]
+fn a_stored_union_fills_its_blocks() {
+    let mut bench = bench();
+    for (key, range) in [("a", 0..30_000), ("b", 20_000..40_000), ("c", 40_000..50_000)] {
+        fill(&mut bench, SAdd, key, range.map(|it| format!("member{it:09}")));
+    }
+    let before = bench.shard.gauges().chunk_bytes;
+    assert_eq!(bench.run(SUnionStore, "t a b c"), ["50000"]);
+    let per_member = (bench.shard.gauges().chunk_bytes - before) as f64 / 50_000.0;
+    assert!(per_member < 16.5, "{per_member} bytes for a member that is stored in 16");
 }
 
 #[test]

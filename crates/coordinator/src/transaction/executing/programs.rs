@@ -188,6 +188,7 @@ impl StepRunner<'_> {
             reply_bytes_max: self.settings.transaction_bytes_max,
             default_ttl: turn.effects.default_ttl(),
             hash_seed: 0,
+            member_seed: self.settings.hash_secret.member_seed(),
             core_count: 1,
             pinned: None,
             orders_events: false,
