@@ -265,13 +265,7 @@ impl Workload {
             (Phase::Load, Role::Auditor) => self.audit(),
             (Phase::Load, Role::Counter) => self.count(one % COUNTERS.len()),
             (Phase::Load, Role::Writer) if other < 2 => (Step::Write, format!("INCR c{cached}")),
-            (Phase::Load, Role::Writer) => {
-                // Each has its own key, since the write of a lost connection can arrive after later ones.
-                (
-                    Step::Wait(serial),
-                    format!("SET {{w}}{serial} {serial};WAIT {} {timeout}", other - 1),
-                )
-            }
+            (Phase::Load, Role::Writer) => write_and_wait(serial, other - 1, timeout),
             (Phase::Load, Role::Tracker) if is_new => {
                 (Step::Subscribe, "HELLO 3;CLIENT TRACKING on".into())
             }
@@ -483,4 +477,9 @@ fn numbers(reply: &RedisReply) -> Vec<i64> {
         RedisReply::List(items) => items.iter().flat_map(numbers).collect(),
         _ => Vec::new(),
     }
+}
+
+/// Each write has its own key, since that of a lost connection can arrive after later ones.
+fn write_and_wait(serial: u64, replicas: usize, timeout: u64) -> (Step, String) {
+    (Step::Wait(serial), format!("SET {{w}}{serial} {serial};WAIT {replicas} {timeout}"))
 }
