@@ -23,8 +23,6 @@ mod executor;
 mod geo_store;
 mod group_read;
 mod lookups;
-mod members;
-mod merging;
 mod moving;
 mod name;
 mod options;

@@ -11,17 +11,20 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::mem;
 
-use crate::members::{Aggregate, Members, Shown, or_zero};
-use crate::merging::Merge;
 use crate::options::{NO_KEYS, SYNTAX, at_least, choice, is, keys, number, word};
 use crate::reader::{Element, Measuring, Reader, counter, scores};
 use crate::requester::{BATCH, Requester, Step, Stop, Work};
 use crate::target::Target;
+use members::{Aggregate, Members, Shown, or_zero};
+use merging::Merge;
 use ringlane_collections::read_score;
 use ringlane_types::ValueType::{self, Set, SortedSet};
 use ringlane_types::call::Arguments;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::program::{ProgramCall, ProgramKind};
+
+mod members;
+mod merging;
 
 /// The size of the members, in bytes, above which they are accumulated in the target key.
 const GATHERED_BYTES_MAX: usize = 256 << 10;
