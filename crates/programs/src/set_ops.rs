@@ -94,7 +94,7 @@ pub(crate) struct Algebra {
     members: Members,
     has_spilled: bool,
     /// Whether the batch includes the scores that the target had for its members.
-    is_merged: bool,
+    has_target_scores: bool,
 }
 
 impl Algebra {
@@ -131,7 +131,7 @@ impl Algebra {
             batch: Vec::new(),
             members: Members::default(),
             has_spilled: false,
-            is_merged: false,
+            has_target_scores: false,
         };
         algebra.read_options(arguments)?;
         algebra.members.may_repeat = operator == Union;
@@ -208,7 +208,7 @@ impl Algebra {
     }
 
     fn read(&mut self, requester: &mut Requester) -> Step<Due> {
-        let Some(&Reverse((mut front, at))) = self.unread.peek() else {
+        let Some(&Reverse((_, at))) = self.unread.peek() else {
             if let Some(merge) = &mut self.merge {
                 requester.work += merge.sort() / 4;
                 merge.release(u64::MAX);
@@ -224,16 +224,7 @@ impl Algebra {
         self.batch
             .iter_mut()
             .for_each(|it| it.score = or_zero(aggregate.weighted(it.score, *weight)));
-        let is_union = self.operator == Operator::Union;
-        if is_union && let Some(merge) = &mut self.merge {
-            requester.work += self.batch.len().div_ceil(2);
-            front = front.max(merge.add(mem::take(&mut self.batch), self.members.seed));
-        }
-        self.unread.pop();
-        if reader.is_some() {
-            self.unread.push(Reverse((front, at)));
-        }
-        if is_union { self.gather(requester) } else { Ok(Due::LookUp(1)) }
+        if self.operator == Operator::Union { self.gather(requester) } else { Ok(Due::LookUp(1)) }
     }
 
     fn look_up(&mut self, requester: &mut Requester, at: usize) -> Step<Due> {
@@ -253,9 +244,24 @@ impl Algebra {
         Ok(Due::LookUp(at + 1))
     }
 
+    /// Puts the source of the last batch back among the unread ones if it has more. The batch had hashes up to `highest`.
+    fn end_batch(&mut self, highest: u64) {
+        let Reverse((front, at)) = self.unread.pop().expect("a batch has a source");
+        if self.sources[at].reader.is_some() {
+            self.unread.push(Reverse((front.max(highest), at)));
+        }
+    }
+
     /// Adds the batch to the result.
     fn gather(&mut self, requester: &mut Requester) -> Step<Due> {
         let batch = mem::take(&mut self.batch);
+        if let Some(merge) = &mut self.merge {
+            requester.work += batch.len().div_ceil(2);
+            let highest = merge.add(batch, self.members.seed);
+            self.end_batch(highest);
+            return self.release_merged(requester);
+        }
+        self.end_batch(0);
         if let Use::Counted(count, most) = &mut self.purpose {
             *count = (*count + batch.len()).min(*most);
             return Ok(if count == most { Due::Deliver } else { Due::Read });
@@ -263,17 +269,6 @@ impl Algebra {
         requester.work += batch.len().div_ceil(2);
         if matches!(self.purpose, Use::Replied(Shown::Set)) && !self.members.may_repeat {
             return self.members.add_to_reply(requester, &batch).map(|()| Due::Read);
-        }
-        if let Some(merge) = &mut self.merge {
-            merge.add(batch, self.members.seed);
-            if !merge.is_due() {
-                return Ok(Due::Read);
-            }
-            requester.work += merge.sort() / 4;
-            let waits = self.operator == Operator::Union && can_hold(requester, merge.bytes_max())?;
-            let front = self.unread.peek().filter(|_| waits);
-            merge.release(front.map_or(u64::MAX, |Reverse((hash, _))| *hash));
-            return Ok(Due::Spill);
         }
         self.members.add(batch);
         if let Use::Replied(_) = self.purpose {
@@ -289,22 +284,34 @@ impl Algebra {
         Ok(if self.has_spilled { Due::Spill } else { Due::Read })
     }
 
+    /// If enough members have arrived, releases those that no source can precede, or all if they cannot wait.
+    fn release_merged(&mut self, requester: &mut Requester) -> Step<Due> {
+        let Some(merge) = self.merge.as_mut().filter(|it| it.is_due()) else {
+            return Ok(Due::Read);
+        };
+        requester.work += merge.sort() / 4;
+        let waits = self.operator == Operator::Union && can_hold(requester, merge.bytes_max())?;
+        let front = self.unread.peek().filter(|_| waits);
+        merge.release(front.map_or(u64::MAX, |Reverse((hash, _))| *hash));
+        Ok(Due::Spill)
+    }
+
     /// Stores a batch of the accumulated members. Returns false if there are none.
     fn store(&mut self, requester: &mut Requester, all_is_read: bool) -> Step<bool> {
         let Use::Stored(target) = &mut self.purpose else { unreachable!("it has a target") };
         if self.batch.is_empty() {
             self.batch = self.merge.as_mut().map_or_else(|| self.members.take(), Merge::take);
-            self.is_merged =
+            self.has_target_scores =
                 all_is_read || !self.members.has_scores || self.operator != Operator::Union;
             return Ok(!self.batch.is_empty());
         }
-        if !self.is_merged {
+        if !self.has_target_scores {
             let known = target.scores(requester, &self.batch)?;
             for (element, known) in self.batch.iter_mut().zip(known) {
                 element.score =
                     known.map_or(element.score, |it| self.members.aggregate.of(it, element.score));
             }
-            self.is_merged = true;
+            self.has_target_scores = true;
         }
         target.add(requester, &self.batch, all_is_read)?;
         self.batch.clear();

@@ -35,8 +35,6 @@ pub(super) struct Entry {
 /// What the entries need for a member that is about to get a score.
 struct Arrival {
     is_abbreviated: bool,
-    /// Whether the member is known to follow all others.
-    is_last: bool,
     /// The abbreviated member that has this score already.
     tied: Option<(Vec<u8>, f64)>,
 }
@@ -152,7 +150,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let other =
             (is_abbreviated || set.has_abbreviations()).then(|| set.first_with(value, self.memory));
         let Some(other) = other.flatten() else {
-            return Arrival { is_abbreviated, is_last: false, tied: None };
+            return Arrival { is_abbreviated, tied: None };
         };
         let (start, end) = string(&other[SCORE_BYTES..]);
         let other =
@@ -161,7 +159,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             set.find_abbreviated(name, *value, self.context.seed, self.memory).is_some()
         });
         let tied = tied.map(|(name, value)| (name.to_vec(), value));
-        Arrival { is_abbreviated: false, is_last: false, tied }
+        Arrival { is_abbreviated: false, tied }
     }
 
     /// Encodes an entry in the scratch buffer.
@@ -224,8 +222,13 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     }
 
     /// Adds a member to the index and to the score order, or to neither.
-    fn insert_both(&mut self, name: &[u8], value: f64, arrival: &Arrival) -> Outcome {
-        let Arrival { is_abbreviated, is_last, .. } = *arrival;
+    fn insert_both(
+        &mut self,
+        name: &[u8],
+        value: f64,
+        is_abbreviated: bool,
+        is_last: bool,
+    ) -> Outcome {
         self.add_entry_of(name, value, is_abbreviated)?;
         self.insert_ranked(name, value, is_last)
             .inspect_err(|_| self.remove_entry_of(name, value, is_abbreviated))
@@ -233,8 +236,8 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// Adds a member to a set that has an index.
     pub(super) fn insert_indexed(&mut self, name: &[u8], value: f64, is_last: bool) -> Outcome {
-        let arrival = Arrival { is_last, ..self.arrival(name, value) };
-        self.arrive(&arrival, |run| run.insert_both(name, value, &arrival))
+        let arrival = self.arrival(name, value);
+        self.arrive(&arrival, |run| run.insert_both(name, value, arrival.is_abbreviated, is_last))
     }
 
     /// Gives the member of an `entry` another score.
@@ -243,7 +246,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         let arrival = self.arrival(name, new);
         self.arrive(&arrival, |run| {
             if arrival.is_abbreviated != is_abbreviated {
-                run.insert_both(name, new, &arrival)?;
+                run.insert_both(name, new, arrival.is_abbreviated, false)?;
                 run.remove_ranked_member(name, old);
                 run.remove_entry_of(name, old, is_abbreviated);
                 return Ok(());
