@@ -207,6 +207,23 @@ fn a_long_script_that_began_on_a_borrowed_core_holds_only_its_keys() {
 }
 
 #[test]
+fn a_transaction_stops_waiting_for_a_busy_core_even_if_no_time_passes() {
+    let mut node = MemoryNode::start(2);
+    let ([_, key], [writer, client]) = (node.keys(), [0, 0].map(|it| node.connect(it)));
+    let script = r#""redis.call('incr',KEYS[1]) for i=1,1e6 do end""#;
+    assert_eq!(node.talk_alone(&writer, &format!("EVAL {script} 1 {key}\r\n")), "");
+    node.net.write(&client, format!("MULTI\r\nINCR {key}\r\nEXEC\r\n").as_bytes());
+    let turns = (1..1000).find(|_| {
+        node.borrowing_turn(0);
+        !node.threads[0].0.has_work()
+    });
+    // It gives up after 255 attempts, of which a turn makes two.
+    assert!(turns.is_some_and(|it| (127..=130).contains(&it)), "it has waited {turns:?} turns");
+    node.run(2000);
+    assert_eq!(node.read(&client), "+OK\r\n+QUEUED\r\n*1\r\n:2\r\n");
+}
+
+#[test]
 fn a_transaction_for_a_stuck_thread_takes_the_mesh_and_lets_its_own_thread_sleep() {
     let mut node = MemoryNode::start(2);
     let ([own, far], [client, other]) = (node.keys(), [0, 0].map(|it| node.connect(it)));
