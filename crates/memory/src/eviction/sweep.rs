@@ -113,7 +113,17 @@ impl<O: Order> Sweep<O> {
                 break;
             }
         }
-        first.map(|(_, head)| head)
+        let mut first = first?;
+        // Neighbours are alike, and a victim of several chunks is worth the cache misses of a wider search.
+        if first.1.chain(view.slab.memory()).is_some() {
+            for _ in 0..SCAN_MAX {
+                if let Some(ChunkState::Live(head)) = self.random.item(view, class) {
+                    let other = (self.order.place(view, &head), head);
+                    first = std::cmp::min_by_key(first, other, |(place, _)| *place);
+                }
+            }
+        }
+        Some(first.1)
     }
 
     /// The current cutoff of `class`.
