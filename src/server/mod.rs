@@ -366,10 +366,12 @@ fn run_core(
     if config.lock_memory {
         engine.shard_mut().keep_free_pages();
     }
-    let allowed = engine.shard().allowed_bytes();
-    process::prefer_huge_pages(engine.shard().memory(), allowed);
     let mut prefaulter = Prefaulter::new(engine.shard().memory(), parts.prefault_sender);
     prefaulter.is_shared = memory.is_some();
+    if memory.is_none() && !config.lock_memory {
+        prefaulter.begin_with_small_pages();
+    }
+    prefaulter.prefer_huge_pages(engine.shard());
     if config.lock_memory
         && let Err(error) = prefaulter.lock_all()
     {

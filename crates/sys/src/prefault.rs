@@ -6,6 +6,9 @@
 //! unpinned thread touches memory slightly ahead of each growing shard. Needlessly touched memory
 //! is returned once the shard has stopped growing. Pages that the shard no longer needs are returned
 //! one at a time.
+//!
+//! Each slab class in use has a partly filled page, which a huge page would make resident in full. That can be
+//! most of a small shard. So its first memory begins as small pages, and becomes huge where it has filled up.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -25,6 +28,10 @@ use ringlane_types::time::Instant;
 
 /// Size of a huge page, the unit of prefaulting: on x86-64, and on aarch64 with small pages.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
+/// The huge pages' worth of memory that begins as small pages.
+const SMALL_RANGES: usize = u32::BITS as usize;
+/// Such a range becomes a huge page when no more than this fraction of it is untouched.
+const UNTOUCHED_DIVISOR: usize = 64;
 /// Minimum of memory kept ready beyond what the shard has used.
 const READY_BYTES: usize = 1 << 20;
 /// A shard that has not grown for this long is assumed to have stopped growing.
@@ -45,6 +52,8 @@ pub enum PrefaultRequest {
         /// The end of the part done so far, for the requester.
         done: Arc<AtomicUsize>,
     },
+    /// Turn a range of small pages into one huge page.
+    Collapse(Range<usize>),
     /// Return the allocator's free memory to the kernel.
     TrimHeap,
 }
@@ -55,22 +64,26 @@ pub fn start() -> io::Result<(PrefaultSender, JoinHandle<()>)> {
     let thread = thread::Builder::new().name("populate".into()).spawn(move || {
         use_batch_scheduling();
         for request in requests {
-            let PrefaultRequest::Touch { range, is_shared, done } = request else {
-                trim_heap();
-                continue;
-            };
-            for start in range.clone().step_by(HUGE_PAGE_BYTES) {
-                let end = (start + HUGE_PAGE_BYTES).min(range.end);
-                if is_shared {
-                    make_huge(&(start..end));
-                }
-                populate(&(start..end));
-                // Relaxed: no other data depends on it, since the kernel manages the memory.
-                done.store(end, Ordering::Relaxed);
+            match request {
+                PrefaultRequest::Touch { range, is_shared, done } => touch(range, is_shared, &done),
+                PrefaultRequest::Collapse(range) => make_huge(&range),
+                PrefaultRequest::TrimHeap => trim_heap(),
             }
         }
     })?;
     Ok((sender, thread))
+}
+
+fn touch(range: Range<usize>, is_shared: bool, done: &AtomicUsize) {
+    for start in range.clone().step_by(HUGE_PAGE_BYTES) {
+        let end = (start + HUGE_PAGE_BYTES).min(range.end);
+        if is_shared {
+            make_huge(&(start..end));
+        }
+        populate(&(start..end));
+        // Relaxed: no other data depends on it, since the kernel manages the memory.
+        done.store(end, Ordering::Relaxed);
+    }
 }
 
 /// Prefaults the memory of one shard.
@@ -80,6 +93,10 @@ pub struct Prefaulter {
     pub is_shared: bool,
     start: usize,
     end: usize,
+    /// The end of the memory that begins as small pages, and is not prefaulted.
+    small_end: usize,
+    /// A bit for each of its ranges that was filled when it was last checked.
+    filled: u32,
     /// Bytes that the shard may use.
     allowed: usize,
     /// Bytes the shard has used, and when that last increased.
@@ -104,6 +121,8 @@ impl Prefaulter {
             is_shared: false,
             start,
             end,
+            small_end: start,
+            filled: 0,
             allowed,
             used: 0,
             grown_at,
@@ -112,13 +131,25 @@ impl Prefaulter {
         }
     }
 
+    /// Leaves the first memory to small pages, which are resident only where they are touched.
+    pub fn begin_with_small_pages(&mut self) {
+        let first = self.start.next_multiple_of(HUGE_PAGE_BYTES);
+        self.small_end = self.end.min(first + SMALL_RANGES * HUGE_PAGE_BYTES);
+    }
+
+    /// Asks for huge pages in the other memory that `shard` may use.
+    #[cold]
+    pub fn prefer_huge_pages(&mut self, shard: &Shard) {
+        self.allowed = shard.allowed_bytes();
+        process::prefer_huge_pages(shard.memory(), self.small_end - self.start..self.allowed);
+    }
+
     /// Prefaults ahead of `shard`, and releases a page that it no longer needs. Call it
     /// each turn. Returns whether there is more to release.
     #[inline]
     pub fn follow(&mut self, shard: &mut Shard, now: Instant) -> bool {
         if shard.allowed_bytes() != self.allowed {
-            self.allowed = shard.allowed_bytes();
-            process::prefer_huge_pages(shard.memory(), self.allowed);
+            self.prefer_huge_pages(shard);
         }
         self.record_used(shard.touched_bytes(), now);
         if shard.take_memory_request() {
@@ -170,7 +201,7 @@ impl Prefaulter {
     /// Bytes from the beginning of the memory that are ready.
     #[inline]
     fn ready_bytes(&self) -> usize {
-        self.done.load(Ordering::Relaxed).min(self.ready).saturating_sub(self.start)
+        self.done.load(Ordering::Relaxed).min(self.ready).max(self.small_end) - self.start
     }
 
     /// Records that the shard has used this many bytes. Call it often.
@@ -199,9 +230,10 @@ impl Prefaulter {
         (self.used, self.grown_at) = (bytes, now);
         let wanted = (self.start + bytes + READY_BYTES).next_multiple_of(HUGE_PAGE_BYTES);
         let wanted = wanted.min(self.start + self.allowed);
-        if wanted > self.ready {
+        let ready = self.ready.max(self.small_end);
+        if wanted > ready {
             let request = PrefaultRequest::Touch {
-                range: self.ready / page_bytes() * page_bytes()..wanted,
+                range: ready / page_bytes() * page_bytes()..wanted,
                 is_shared: self.is_shared,
                 done: self.done.clone(),
             };
@@ -226,6 +258,7 @@ impl Prefaulter {
         let (start, end) = (start.addr(), end.addr());
         assert!(self.start <= start && end == self.end, "the end of another memory");
         self.record_used(start - self.start, now);
+        self.collapse_filled();
         if self.used > start - self.start || now.since(self.grown_at) < GROWTH_TIMEOUT {
             return;
         }
@@ -235,6 +268,23 @@ impl Prefaulter {
             loans::assert_free(std::ptr::without_provenance(needed), bytes, "memory is given back");
             discard(&mut untouched[needed - start..self.ready - start], self.is_shared);
             self.ready = needed;
+        }
+    }
+
+    /// Has each range of small pages that has filled up become a huge page.
+    fn collapse_filled(&mut self) {
+        let first = self.start.next_multiple_of(HUGE_PAGE_BYTES);
+        let resident = resident_pages(&(first..self.small_end.min(self.start + self.used)));
+        let before = std::mem::take(&mut self.filled);
+        for (number, pages) in resident.chunks_exact(HUGE_PAGE_BYTES / page_bytes()).enumerate() {
+            let untouched = pages.iter().filter(|page| **page & 1 == 0).count();
+            let bit = u32::from(untouched <= pages.len() / UNTOUCHED_DIVISOR) << number;
+            self.filled |= bit;
+            if bit & !before != 0 {
+                let start = first + number * HUGE_PAGE_BYTES;
+                let request = PrefaultRequest::Collapse(start..start + HUGE_PAGE_BYTES);
+                let _ = self.prefault_sender.send(request);
+            }
         }
     }
 }
@@ -265,7 +315,18 @@ fn populate(range: &Range<usize>) {
     unsafe { libc::madvise(start, bytes, libc::MADV_POPULATE_WRITE) };
 }
 
-/// Collapses a range of a tmpfs file into one huge page. `MADV_HUGEPAGE` alone does not, unless the
+/// A byte for each whole page of a range that begins with one. Its lowest bit is set if the page is resident.
+fn resident_pages(range: &Range<usize>) -> Vec<u8> {
+    let mut pages = vec![0; range.len() / page_bytes()];
+    if !pages.is_empty() {
+        let start = std::ptr::without_provenance_mut(range.start);
+        // SAFETY: the call writes at most one byte for each page, and reads none of them.
+        unsafe { libc::mincore(start, pages.len() * page_bytes(), pages.as_mut_ptr()) };
+    }
+    pages
+}
+
+/// Collapses a range into one huge page. For a tmpfs file, `MADV_HUGEPAGE` alone does not, unless the
 /// host is configured for it.
 fn make_huge(range: &Range<usize>) {
     /// Available since Linux 6.1.
@@ -314,15 +375,8 @@ mod tests {
 
     /// How many pages of `memory` the kernel has given this process.
     fn resident(memory: &[u8]) -> usize {
-        let start = memory.as_ptr().addr().next_multiple_of(page_bytes());
-        let count = (memory.as_ptr().addr() + memory.len() - start) / page_bytes();
-        let mut pages = vec![0u8; count];
-        // SAFETY: the call writes one byte for each page of a range that `memory` holds.
-        let outcome = unsafe {
-            let start = std::ptr::without_provenance_mut(start);
-            libc::mincore(start, count * page_bytes(), pages.as_mut_ptr())
-        };
-        assert_eq!(outcome, 0);
+        let Range { start, end } = memory.as_ptr_range();
+        let pages = resident_pages(&(start.addr().next_multiple_of(page_bytes())..end.addr()));
         pages.iter().filter(|page| **page & 1 == 1).count()
     }
 
@@ -370,6 +424,8 @@ mod tests {
             prefault_sender,
             start,
             end,
+            small_end: start,
+            filled: 0,
             allowed: end - start,
             used,
             grown_at: begin,
@@ -379,6 +435,34 @@ mod tests {
         prefaulter.trim(&mut memory[10 * MIB..], begin.after(GROWTH_TIMEOUT));
         let pages = resident(&memory) * page_bytes();
         assert!((10 * MIB - page_bytes()..12 * MIB).contains(&pages), "{pages} bytes");
+    }
+
+    #[test]
+    fn the_first_memory_is_not_prefaulted_and_becomes_huge_where_it_has_filled_up() {
+        const MIB: usize = 1 << 20;
+        let mut memory = vec![0u8; 80 * MIB];
+        // SAFETY: the call takes no pointer. Without it, some hosts would fill the ranges by themselves.
+        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
+        let (prefault_sender, requests) = mpsc::channel();
+        let mut prefaulter = Prefaulter::new(Memory::from_mut(&mut memory), prefault_sender);
+        prefaulter.begin_with_small_pages();
+        assert!(prefaulter.ready_bytes() >= 64 * MIB);
+        let skip = memory.as_ptr().align_offset(HUGE_PAGE_BYTES);
+        let first = memory[skip..].as_ptr().addr();
+        let mut collapsed = |touched: Range<usize>| {
+            memory[skip..][touched].fill(7);
+            prefaulter.trim(&mut memory[skip + 6 * MIB..], Instant::default());
+            Vec::from_iter(requests.try_iter().map(|request| match request {
+                PrefaultRequest::Collapse(range) => (range.start - first) / MIB,
+                other => panic!("{other:?}"),
+            }))
+        };
+        assert_eq!(collapsed(MIB..5 * MIB), [2]);
+        assert_eq!(collapsed(0..MIB), [0]);
+        assert!(collapsed(0..MIB).is_empty());
+        prefaulter.record_used(70 * MIB, Instant::default());
+        let Ok(PrefaultRequest::Touch { range, .. }) = requests.try_recv() else { panic!() };
+        assert_eq!(range.start, first + 64 * MIB);
     }
 
     #[test]

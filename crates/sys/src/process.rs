@@ -74,11 +74,12 @@ pub fn bytes_moved(socket: BorrowedFd<'_>) -> Option<Moved> {
     Some(Moved { acked: number(ACKED), received: number(RECEIVED) })
 }
 
-/// Asks the kernel to back the first `bytes` of `memory` with huge pages where possible. Lookups
+/// Asks the kernel to back a `range` of `memory` with huge pages where possible. Lookups
 /// access it randomly, and each 4 KiB page would need a TLB entry.
-pub fn prefer_huge_pages(memory: &Memory, bytes: usize) {
-    let skip = memory.as_ptr().align_offset(crate::host::page_bytes());
-    let Some(bytes) = bytes.min(memory.len()).checked_sub(skip) else { return };
+pub(crate) fn prefer_huge_pages(memory: &Memory, range: std::ops::Range<usize>) {
+    let start = memory.as_ptr().addr();
+    let skip = (start + range.start).next_multiple_of(crate::host::page_bytes()) - start;
+    let Some(bytes) = range.end.min(memory.len()).checked_sub(skip) else { return };
     // SAFETY: the range lies in `memory`, and this advice changes neither contents nor access. A
     // kernel that does not know it or does not want to says so, which changes nothing.
     unsafe {
