@@ -61,7 +61,7 @@ impl Collection {
             }
             Part { is_index, order, count, content: &memory.bytes(id)[..bytes as usize] }.put(copy);
         }
-        for sequence in [&mut self.elements, &mut self.scores] {
+        for sequence in [&mut self.elements, &mut *self.scores] {
             let is_index = sequence.is_index;
             if let Some(content) = sequence.packed() {
                 Part { is_index, order: 0, count: PACKED, content }.put(copy);

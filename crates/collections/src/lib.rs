@@ -58,8 +58,8 @@ use progress::PAUSED;
 pub use progress::{Pace, SliceProgress};
 pub use relocation::LocatedBlock;
 pub use scores::{read as read_score, write as write_score, written as written_score};
-use sequence::Sequence;
 use sequence::fixed_width::Even;
+use sequence::{Index, Sequence};
 pub use sequence::{WIDE_BLOCK_BYTES_MAX, hash as member_hash};
 pub use streams::{Kept, Trim, name_missing_group};
 pub use thresholds::Thresholds;
@@ -75,7 +75,7 @@ pub struct Collection {
     elements: Sequence,
     /// The secondary index: a large sorted set's scores by member name, unless it has few members, or a large hash's expiring
     /// fields in deadline order.
-    scores: Sequence,
+    scores: Index,
     /// Scratch buffer for the element being inserted.
     element: Vec<u8>,
     /// Buffer for the [fixed-width](PackedForm::Even) packed form.
@@ -125,8 +125,7 @@ impl Collection {
     /// Creates an empty collection.
     pub fn new(value_type: ValueType) -> Self {
         let elements = Sequence::new(layout_of(value_type));
-        let mut scores = Sequence::new(index_layout_of(value_type));
-        scores.is_index = true;
+        let scores = Index::new(index_layout_of(value_type));
         let (element, even, swept) = Default::default();
         Self {
             value_type,
@@ -169,6 +168,15 @@ impl Collection {
             layout => Even::compact(layout, plain, &mut self.even),
         };
         Some(if is_even { &self.even } else { plain })
+    }
+
+    /// Frees what a collection with blocks does not need.
+    pub fn drop_spare_parts(&mut self) {
+        self.even = Vec::new();
+        self.element = Vec::new();
+        if !matches!(self.value_type, ValueType::Hash | ValueType::SortedSet) {
+            self.scores = Index::NONE;
+        }
     }
 
     /// Returns a packed copy of a collection with blocks that has become very small.
@@ -252,7 +260,7 @@ impl Collection {
 
     /// Detaches one block from a collection that is being freed.
     pub fn take_block(&mut self) -> Option<BlockId> {
-        let block = self.elements.blocks_mut().pop().or_else(|| self.scores.blocks_mut().pop());
+        let block = self.elements.blocks_mut().pop().or_else(|| self.scores.take_block());
         block.map(|block| block.id)
     }
 }

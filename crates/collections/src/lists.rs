@@ -48,14 +48,16 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             run.prepare_listed(value)?;
             let (list, pushed) = (&mut run.collection.elements, run.progress.tally);
             let cursor = if to_front { list.start() } else { list.end() };
-            let outcome = list.insert(cursor, &run.element, run.memory).inspect_err(|_| {
-                // All or none: a client that tries again must not push some of them twice.
-                list.remove_range(
-                    if to_front { 0 } else { list.count() - pushed },
-                    pushed,
-                    run.memory,
-                );
-            });
+            let outcome = list
+                .insert_first_of(cursor, &run.element, run.arguments, run.memory)
+                .inspect_err(|_| {
+                    // All or none: a client that tries again must not push some of them twice.
+                    list.remove_range(
+                        if to_front { 0 } else { list.count() - pushed },
+                        pushed,
+                        run.memory,
+                    );
+                });
             run.has_changed |= outcome.is_ok() || pushed > 0;
             outcome?;
             Ok(true)

@@ -23,7 +23,7 @@ impl Collection {
         &self,
         is_wanted: impl Fn(BlockId) -> bool,
     ) -> impl Iterator<Item = LocatedBlock> {
-        let sequences = [(&self.elements, false), (&self.scores, true)].into_iter();
+        let sequences = [(&self.elements, false), (&*self.scores, true)].into_iter();
         let all = sequences.flat_map(|(sequence, is_scores)| {
             sequence.blocks().places().map(move |(place, block)| LocatedBlock {
                 id: block.id,

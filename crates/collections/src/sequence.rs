@@ -8,6 +8,7 @@
 use std::ops::Range;
 
 use ringlane_types::PackedForm;
+use ringlane_types::call::Arguments;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blocks::{Block, Blocks, Place};
@@ -20,6 +21,7 @@ use fixed_width::Even;
 
 mod capacity;
 pub(crate) mod fixed_width;
+mod index;
 mod insertion_order;
 mod integers;
 mod long_elements;
@@ -29,6 +31,7 @@ mod sharing;
 mod tests;
 mod text_search;
 
+pub(crate) use index::Index;
 pub(crate) use insertion_order::Growth;
 pub(crate) use integers::{are_integers, visit_integers};
 pub(crate) use long_elements::Reading;
@@ -37,8 +40,8 @@ pub(crate) use long_elements::Reading;
 pub(crate) const BLOCK_BYTES: usize = 2032;
 /// A block that is still filling has this fraction of the sequence's bytes to spare.
 const SPARE_DIVISOR: usize = 16;
-/// Long elements share a block up to this size.
-pub const WIDE_BLOCK_BYTES_MAX: usize = 4 * BLOCK_BYTES;
+/// Long elements share a block up to this size: 8 KiB with the allocator's overhead.
+pub const WIDE_BLOCK_BYTES_MAX: usize = BLOCK_BYTES + (6 << 10);
 
 /// A position between elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -587,8 +590,19 @@ impl Sequence {
     /// Inserts an element into a list or a score-ordered sequence.
     pub(crate) fn insert(
         &mut self,
+        cursor: Cursor,
+        element: &[u8],
+        memory: &mut impl Memory,
+    ) -> Result<(), NoMemory> {
+        self.insert_first_of(cursor, element, Arguments(b""), memory)
+    }
+
+    /// Like `insert`. A block at the end of a list also grows for the `further` strings that will follow there.
+    pub(crate) fn insert_first_of(
+        &mut self,
         mut cursor: Cursor,
         element: &[u8],
+        further: Arguments<'_>,
         memory: &mut impl Memory,
     ) -> Result<(), NoMemory> {
         debug_assert!(!self.layout.is_hashed());
@@ -602,7 +616,13 @@ impl Sequence {
             self.spread(memory)?;
         }
         while !self.has_capacity(cursor.place, element.len(), memory) {
-            cursor = self.make_space(cursor, element.len(), memory)?;
+            let is_at_end = cursor == self.end() || cursor == self.start();
+            cursor = match self.layout {
+                Layout::Listed if is_at_end => {
+                    self.grow_at_end(cursor, element.len(), further, memory)?
+                }
+                _ => self.make_space(cursor, element.len(), memory)?,
+            };
         }
         self.record_score(cursor, element);
         self.splice_elements(cursor, 0, element, 1, memory);
@@ -879,6 +899,8 @@ impl Sequence {
             }
         } else if (block.bytes as usize) < memory.capacity(block.id) / 2 {
             self.join(cursor.place, memory);
+        } else if block.bytes as usize > BLOCK_BYTES {
+            self.tighten(cursor.place, memory);
         }
     }
 }

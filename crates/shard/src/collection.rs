@@ -470,6 +470,7 @@ impl Shard {
             return is_kept;
         }
         let bytes = collection.bytes();
+        collection.drop_spare_parts();
         let chain = Chain { spans: Vec::new(), collection: Some(collection) };
         let chain = self.items.add_chain(chain);
         match self.place_collection(request, head, value_type, Stored::Large(chain, bytes), now) {

@@ -1,11 +1,18 @@
 //! Enlarges or splits a collection's full blocks, and merges or shrinks its half-empty blocks.
 
+use ringlane_types::call::Arguments;
+
 use super::{BLOCK_BYTES, Cursor, SPARE_DIVISOR, Sequence, WIDE_BLOCK_BYTES_MAX};
 use crate::blocks::{Block, Place};
+use crate::layout::{Layout, stored_bytes};
 use crate::memory::{BlockId, Memory, NoMemory};
 
 /// A shard gives out no smaller block.
 const BLOCK_BYTES_MIN: usize = 1008;
+/// A block at the end of a list or stream grows for about this many elements. It loses half of one on average.
+const END_BLOCK_ELEMENTS: usize = 126;
+/// While it grows, it has this fraction of the sequence's bytes to spare.
+const END_SPARE_DIVISOR: usize = 128;
 
 impl Sequence {
     /// Makes space for an element of `more` bytes at `cursor`, or returns another cursor at which
@@ -18,11 +25,11 @@ impl Sequence {
     ) -> Result<Cursor, NoMemory> {
         let block = *self.blocks.get(cursor.place);
         let used = block.bytes as usize;
+        let is_end = cursor.at == used;
         if widens(&block, more) {
             self.widen(cursor.place, self.capacity_for(used + more), memory)?;
             return Ok(cursor);
         }
-        let is_end = cursor.at == used;
         let neighbour = match (is_end, cursor.at) {
             (true, _) => self.blocks.next(cursor.place),
             (false, 0) => self.blocks.previous(cursor.place),
@@ -34,13 +41,50 @@ impl Sequence {
         }
         if block.count == 1 || (neighbour.is_none() && (is_end || cursor.at == 0)) {
             // Start a new block instead of splitting, so that growth at an end leaves full blocks.
-            let id = memory.allocate(self.capacity_for(more)).ok_or(NoMemory)?;
-            let fresh = Block { id, count: 0, bytes: 0, order: block.order };
-            let place = self.blocks.insert(cursor.place, !is_end, fresh);
-            self.label_new(place, memory);
-            return Ok(Cursor { place, at: 0 });
+            return self.start_block(
+                cursor.place,
+                !is_end,
+                block.order,
+                self.capacity_for(more),
+                memory,
+            );
         }
         self.share(cursor, more, memory).map_or_else(|| self.halve(cursor, memory), Ok)
+    }
+
+    /// Like `make_space`, before the first or after the last element of a list or stream.
+    pub(super) fn grow_at_end(
+        &mut self,
+        cursor: Cursor,
+        more: usize,
+        further: Arguments<'_>,
+        memory: &mut impl Memory,
+    ) -> Result<Cursor, NoMemory> {
+        let used = self.blocks.get(cursor.place).bytes as usize;
+        let full = (END_BLOCK_ELEMENTS * more).clamp(BLOCK_BYTES, WIDE_BLOCK_BYTES_MAX);
+        let coming = further.take(full / more).map(|string| stored_bytes(string.len()) + 1).sum();
+        let spare = (self.bytes() / END_SPARE_DIVISOR).max(coming);
+        let capacity = |bytes: usize| (bytes + spare).min(full).max(bytes);
+        if used > 0 && used + more > full {
+            return self.start_block(cursor.place, cursor.at == 0, 0, capacity(more), memory);
+        }
+        self.widen(cursor.place, capacity(used + more), memory)?;
+        Ok(cursor)
+    }
+
+    /// Adds an empty block of `bytes` after the one at `place`, or before it. Returns its cursor.
+    pub(super) fn start_block(
+        &mut self,
+        place: Place,
+        is_before: bool,
+        order: u64,
+        bytes: usize,
+        memory: &mut impl Memory,
+    ) -> Result<Cursor, NoMemory> {
+        let id = memory.allocate(bytes).ok_or(NoMemory)?;
+        let place = self.blocks.insert(place, is_before, Block { id, count: 0, bytes: 0, order });
+        self.label_new(place, memory);
+        Ok(Cursor { place, at: 0 })
     }
 
     /// Splits a block of a list or a score-ordered sequence. Returns the adjusted cursor.
@@ -96,10 +140,7 @@ impl Sequence {
         let elements = self.hashes_of(place, seed, memory);
         if self.blocks.next(place).is_none() && elements.iter().all(|(hash, _)| *hash < new) {
             // Start a new block instead of splitting, so that growth in the order of the hashes moves nothing.
-            let id = memory.allocate(BLOCK_BYTES.max(more)).ok_or(NoMemory)?;
-            let fresh = Block { id, count: 0, bytes: 0, order: new };
-            let place = self.blocks.insert(place, false, fresh);
-            self.label_new(place, memory);
+            self.start_block(place, false, new, BLOCK_BYTES.max(more), memory)?;
             self.hash_max = Some(new);
             return Ok(());
         }
@@ -173,7 +214,11 @@ impl Sequence {
         for (left, right) in pairs.into_iter().flatten() {
             let (into, from) = (*self.blocks.get(left), *self.blocks.get(right));
             let (start, end) = (into.bytes as usize, (into.bytes + from.bytes) as usize);
-            if end <= BLOCK_BYTES * 7 / 8 && end <= memory.capacity(into.id) {
+            let capacity = memory.capacity(into.id);
+            // A full shard cannot shrink a wide block, for which it would need another.
+            let is_wide = self.layout == Layout::Listed && capacity > 2 * BLOCK_BYTES;
+            let end_max = if is_wide { WIDE_BLOCK_BYTES_MAX } else { BLOCK_BYTES * 7 / 8 };
+            if end <= end_max && end <= capacity && !(is_wide && self.is_end_of_list(place)) {
                 let moved = memory.bytes(from.id)[..from.bytes as usize].to_vec();
                 memory.bytes_mut(into.id)[start..end].copy_from_slice(&moved);
                 self.free_block(right, memory);
@@ -185,12 +230,35 @@ impl Sequence {
             }
         }
         let Block { id, bytes, .. } = *self.blocks.get(place);
-        let wanted = self.capacity_for(bytes as usize + bytes as usize / SPARE_DIVISOR);
+        let mut wanted = self.capacity_for(bytes as usize + bytes as usize / SPARE_DIVISOR);
+        if self.is_end_of_list(place) {
+            // The next pushes would enlarge it again.
+            let regrown = bytes as usize + self.bytes() / END_SPARE_DIVISOR;
+            wanted = wanted.max(regrown.min(WIDE_BLOCK_BYTES_MAX));
+        }
         if memory.capacity(id) >= 2 * wanted.max(BLOCK_BYTES_MIN)
             && let Some(id) = memory.allocate(wanted)
         {
             self.exchange(place, id, memory);
         }
+    }
+
+    /// Releases the unused memory of a wide block inside a list, if that is a quarter of it.
+    pub(super) fn tighten(&mut self, place: Place, memory: &mut impl Memory) {
+        let Block { id, bytes, .. } = *self.blocks.get(place);
+        let capacity = memory.capacity(id);
+        if self.layout == Layout::Listed
+            && capacity <= WIDE_BLOCK_BYTES_MAX
+            && (bytes as usize) < capacity * 3 / 4
+            && !self.is_end_of_list(place)
+            && let Some(id) = memory.allocate(bytes as usize)
+        {
+            self.exchange(place, id, memory);
+        }
+    }
+
+    fn is_end_of_list(&self, place: Place) -> bool {
+        self.layout == Layout::Listed && (place == Place::default() || place == self.blocks.last())
     }
 }
 

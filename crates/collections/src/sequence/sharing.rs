@@ -7,7 +7,7 @@ use super::{BLOCK_BYTES, Cursor, Sequence, hash_of};
 use crate::blocks::Place;
 use crate::memory::Memory;
 
-/// The least free space in a neighbour that justifies moving elements.
+/// The least free space in a neighbour that justifies moving short elements, of which a block has many to hash.
 const CAPACITY_MIN: usize = BLOCK_BYTES / 8;
 
 /// The hash and length of each element of a block.
@@ -29,7 +29,8 @@ impl Sequence {
         let neighbours = [self.blocks.previous(place), self.blocks.next(place)];
         let (other, capacity) =
             neighbours.into_iter().flatten().map(capacity).max_by_key(|it| it.1)?;
-        (capacity >= CAPACITY_MIN.max(2 * more)).then_some((other, capacity / 2))
+        let least = if more > CAPACITY_MIN / 4 { 2 * more } else { CAPACITY_MIN };
+        (capacity >= least).then_some((other, capacity / 2))
     }
 
     /// Moves elements from one end of an unhashed block to its neighbour. Returns the new cursor.

@@ -49,6 +49,22 @@ fn blocks_fit_a_short_list_and_shrink_with_a_set() {
     assert!(set.memory.used() < 2 * set.collection.bytes(), "{}", set.memory.used());
 }
 
+#[test]
+fn a_list_of_longer_elements_wastes_little_at_either_end_and_a_stack_keeps_its_blocks() {
+    for (push, pop) in [(RPush, RPop), (LPush, LPop)] {
+        let mut list = Bench::new(ValueType::List);
+        (0..20_000).for_each(|it| _ = list.ask(push, &format!("{it:0100}")));
+        assert!(list.memory.used() < 20_000 * 103, "{}", list.memory.used());
+        (0..30).for_each(|it| _ = list.ask(push, &format!("{it:0100}")));
+        let blocks = Vec::from_iter(list.collection.blocks());
+        for _ in 0..3 {
+            list.ask(pop, "10");
+            assert!(list.collection.blocks().eq(blocks.iter().copied()));
+            (0..10).for_each(|it| _ = list.ask(push, &format!("{it:0100}")));
+        }
+    }
+}
+
 fn event(number: usize) -> String {
     format!("user u{number:03} item {number} count {} state ok", number % 60)
 }

@@ -275,7 +275,7 @@ fn a_busy_collection_is_written_once_as_it_was_and_in_short_slices() {
         let (mut old, mut out, mut next) = (shard(8, Eviction::None, 12), Vec::new(), 0);
         for number in 0..8000 {
             put(&mut old, number);
-            call(&mut old, "gaps", RPush, &[&name(number)]);
+            call(&mut old, "gaps", if add == RPush { RPush } else { SAdd }, &[&name(number)]);
         }
         ask(&mut old, "gaps", Operation::Delete(Delete::default()));
         let expected = view(&mut old);
@@ -297,7 +297,8 @@ fn a_busy_collection_is_written_once_as_it_was_and_in_short_slices() {
             }
             next += 1500;
             // Blocks also move.
-            let class = crate::items::accounting::class_number(old.items.slab().class_for(2048));
+            let class = old.items.slab().class_for(if add == RPush { 8192 } else { 2048 });
+            let class = crate::items::accounting::class_number(class);
             old.reassign_page(class.into(), 1);
             (0..50).for_each(|_| _ = old.maintain(NOW, 64));
         }
