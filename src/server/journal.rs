@@ -19,7 +19,7 @@ use ringlane_core::DRAIN_MAX;
 use ringlane_core::node::shared_journal::{POISON, SharedJournal};
 use ringlane_journal::{
     CLUSTER_FORMAT_VERSION, FORMAT_VERSION, FORMAT_VERSION_MIN, JournalDisk, JournalIntake,
-    JournalRecovery, JournalWriter, SegmentOrigin,
+    JournalRecovery, JournalWriter, REPLICA_FORMAT_VERSION, SegmentOrigin,
 };
 use ringlane_sys::log_directory::JournalDirectory;
 use ringlane_sys::random::random_seed;
@@ -429,7 +429,8 @@ impl JournalHandle {
 fn format_of(node: &Node) -> u32 {
     match node.config.cluster {
         None => FORMAT_VERSION,
-        Some(_) if node.running_log().is_some() => FORMAT_VERSION,
+        Some(_) if node.logs_renames() => FORMAT_VERSION,
+        Some(_) if node.running_log().is_some() => REPLICA_FORMAT_VERSION,
         Some(_) if node.writes_current_formats() => CLUSTER_FORMAT_VERSION,
         Some(_) => FORMAT_VERSION_MIN,
     }

@@ -146,6 +146,12 @@ impl Node {
             || self.recovered.is_finalized(self.members().and_then(|view| view.link_version))
     }
 
+    /// Whether this is a store whose upgrade is finalized, and whose log may therefore have renames.
+    pub(super) fn logs_renames(&self) -> bool {
+        let agreed = self.members().and_then(|view| view.link_version);
+        self.recovered.link_version(agreed) == ringlane_cluster_types::link::STORE_VERSION
+    }
+
     /// The statistics of the process, including those that need disk access, for which no core may wait.
     pub(super) fn process_stats(&self) -> ProcessStats {
         let set_aside_bytes = self.stored.sets().iter().map(|set| set.bytes).sum();

@@ -24,6 +24,7 @@ mod large_keys;
 mod learners;
 mod long_entries;
 mod overload;
+mod renames;
 
 const CLIENTS: usize = 4;
 /// With several groups, each command is sent for three tags in place of this one.

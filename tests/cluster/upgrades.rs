@@ -127,7 +127,7 @@ impl Deployment {
             cluster,
             previous,
             previous_link,
-            link: if storage.contains(ONE_LEADER) { "18" } else { "19" },
+            link: if storage.contains(ONE_LEADER) { "20" } else { "19" },
             outcome: Outcome::default(),
             loads: 0,
             rounds: 0,
@@ -399,7 +399,8 @@ fn the_fd_store_keeps_the_items_of_the_previous_release() {
 
 #[test]
 fn a_new_cluster_starts_finalized() {
-    for (flags, version) in [(&[][..], 18), (&THREE_COPIES, 19)] {
+    let store = Vec::from_iter(THREE_COPIES.into_iter().chain(ONE_LEADER.split(' ')));
+    for (flags, version) in [(&[][..], 18), (&THREE_COPIES, 19), (&store, 20)] {
         let cluster = Cluster::form(2, flags);
         let status = shown(&cluster.nodes[1], &["status"]);
         assert!(status.contains(&format!("link version {version}: upgrade finalized")), "{status}");

@@ -137,6 +137,7 @@ fn log(bytes: &[u8], listings: &mut Listings) {
                 }
                 8 => String::new(),
                 9 => "_8 $4".into(),
+                12 => "1 $2 1 $2 _16 8 4".into(),
                 _ => panic!("the layout has changed: a log record has the kind {kind:#x}"),
             });
             listing.insert(format!("record {kind:02x} {fields}"));
@@ -217,7 +218,7 @@ fn record() {
 #[test]
 fn each_format_is_written_as_recorded_for_its_version() {
     let (mut written, mut pinned, mut faults) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-    for release in Release::all() {
+    for release in Release::all().into_iter().chain([Release::named("log-4")]) {
         for (format, listing) in current_listings(&release) {
             let name = format!("formats/{format}.txt");
             if release.path(&name).exists() {

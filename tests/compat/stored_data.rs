@@ -291,6 +291,15 @@ fn a_snapshot_with_a_log_opens_whole() {
     SNAPSHOT_AND_LOG.check();
 }
 
+#[test]
+fn a_log_with_renames_opens_whole() {
+    let release = Release::named("log-4");
+    for (fixture, cores) in [(LOG, 1), (LOG, 2), (SNAPSHOT_AND_LOG, 2)] {
+        fixture.open(&release, FIVE_MINUTES, cores);
+    }
+    WITH_LEADER[1].open(&release, TEN_YEARS, 1);
+}
+
 /// One test opens them in turn, because `/dev/shm` may be small.
 #[test]
 fn warm_restart_memory_opens_whole() {

@@ -17,6 +17,7 @@ use crate::snapshots::{converse, fill, redis, run, several_cores, stop, text, va
 use crate::stored_data::refusal;
 
 mod full_disk;
+mod renames;
 mod transactions;
 
 /// A node's disk, and what it has said.

@@ -13,10 +13,12 @@ use ringlane_types::hash::core_of;
 pub const BODY_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 /// A longer message, including its length field, is sent in pieces.
 pub const LONG_BYTES: usize = 16 << 10;
-/// The highest link version without groups: that of the handshake, of frames and of all messages in them.
+/// The highest link version of a cache: that of the handshake, of frames and of all messages in them.
 pub const VERSION: u16 = 18;
 /// The link version with which a strict cluster runs several groups instead of coordinators.
 pub const GROUPS_VERSION: u16 = 19;
+/// The link version with which a store logs renames. It has no groups.
+pub const STORE_VERSION: u16 = 20;
 /// The lowest link version that this release speaks.
 pub const VERSION_MIN: u16 = 17;
 

@@ -72,7 +72,7 @@ impl RecoveryMetadata {
 
     /// Whether the data is from a cluster that runs several groups.
     pub fn is_of_groups(&self) -> bool {
-        self.link_version >= GROUPS_VERSION
+        self.link_version == GROUPS_VERSION
     }
 
     /// Whether this data may hold keys that are deleted in `other`, and have no tombstones there.

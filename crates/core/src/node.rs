@@ -27,6 +27,7 @@ use ringlane_cluster_types::mode::Mode;
 use ringlane_config::{Config, ListenerKind, LogLevel, NodeConfig, ShardLayout};
 use ringlane_io::Host;
 use ringlane_io::layer::LayerAcceptor;
+use ringlane_journal::RenameGate;
 use ringlane_metrics::faults::{Fault, Faults};
 use ringlane_metrics::latency::{SlowLog, StallHistory};
 use ringlane_metrics::stats::persistence::SnapshotStatus;
@@ -60,6 +61,9 @@ pub use ringlane_shared::{
     audit, clock, quota, shared_backups, shared_journal, shared_snapshots, shared_users_file,
 };
 pub(crate) use ringlane_shared::{published_stats, watchers};
+
+/// The size from which a renamed value stays out of the log.
+const RENAMED_BYTES_MIN: usize = 32 << 10;
 
 /// A node's shared state.
 pub struct SharedNode {
@@ -294,6 +298,12 @@ impl SharedNode {
             ended: AtomicBool::new(false),
             dismissal: OnceLock::new(),
         }
+    }
+
+    /// The gate of the log that takes the cores' records, if there is one.
+    pub fn rename_gate(&self) -> Option<&Arc<RenameGate>> {
+        let replicated = self.replication.as_ref().map(|log| &log.rename_gate);
+        replicated.or(self.journal.as_ref().map(|journal| &journal.rename_gate))
     }
 
     /// Counts a failure for the metrics. The caller logs it.
@@ -539,6 +549,11 @@ impl SharedNode {
 
     /// Publishes the current members.
     pub fn set_members(&self, view: ClusterView, slot_map: Option<Arc<SlotMap>>) {
+        if let Some(log) = &self.replication
+            && view.link_version == Some(link::STORE_VERSION)
+        {
+            log.rename_gate.open(RENAMED_BYTES_MIN.min(log.limits.slice_bytes));
+        }
         *self.slot_map.lock().expect("a panic ends the process") = slot_map;
         *self.members.lock().expect("a panic ends the process") = Some(Arc::new(view));
     }
@@ -739,7 +754,9 @@ impl SharedNode {
 
     /// The highest link version of this node.
     pub(crate) fn link_version(&self) -> u16 {
-        if self.replication.is_some() && !self.config.mode().leads_all_keys() {
+        if self.config.mode().leads_all_keys() {
+            link::STORE_VERSION
+        } else if self.replication.is_some() {
             link::GROUPS_VERSION
         } else {
             link::VERSION
@@ -792,7 +809,11 @@ fn knobs(config: &Config) -> MemcachedKnobs {
 /// The queues of the write-ahead log, if the node has one.
 fn journal(config: &Config, replicated_log: Option<LogLimits>) -> Option<Arc<SharedJournal>> {
     let bytes_max = replicated_log.map_or(JOURNAL_BYTES_MAX, |it| it.journal_bytes_max);
-    Some(Arc::new(SharedJournal::new(config.journal.as_ref()?, config.core_count(), bytes_max)))
+    let journal = SharedJournal::new(config.journal.as_ref()?, config.core_count(), bytes_max);
+    if config.cluster.is_none() {
+        journal.rename_gate.open(RENAMED_BYTES_MIN);
+    }
+    Some(Arc::new(journal))
 }
 
 /// The pages that all shards share, if they can.

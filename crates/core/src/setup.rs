@@ -1,5 +1,6 @@
 //! Builds a node's state machines from its settings: each core's engine, and the cluster manager.
 
+use ringlane_shard::Shard;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,6 +28,19 @@ use std::sync::Arc;
 /// Extra space in a frame for an item's framing and for small messages beside it.
 const AROUND_BYTES: u64 = 64 << 10;
 
+/// Gives the shard of `core` its addresses, and what it shares with the other shards.
+fn connect_shard(shard: &mut Shard, node: &SharedNode, core: usize) {
+    if node.shard_capacity_bytes > node.config.shard().memory_bytes {
+        shard.make_space_for(node.shard_capacity_bytes);
+    }
+    if let Some(pool) = &node.page_pool {
+        shard.join_pool(pool.clone(), core, &node.config.shard());
+    }
+    if let Some(gate) = node.rename_gate() {
+        shard.set_rename_gate(gate.clone());
+    }
+}
+
 /// The engine of core `core`.
 pub fn engine(
     node: &SharedNode,
@@ -45,12 +59,7 @@ pub fn engine(
         pipeline_requests_max: config.queues.pipeline_depth_max as usize,
         pipeline_bytes_max: config.queues.pipeline_bytes_max as usize,
     });
-    if node.shard_capacity_bytes > config.shard().memory_bytes {
-        engine.shard_mut().make_space_for(node.shard_capacity_bytes);
-    }
-    if let Some(pool) = &node.page_pool {
-        engine.shard_mut().join_pool(pool.clone(), core, &config.shard());
-    }
+    connect_shard(engine.shard_mut(), node, core);
     engine.micro_clock = node.micro_clock.clone();
     *engine.pubsub_mut() = PubSub::new(config.pubsub());
     engine.pubsub_mut().set_change_channel(config.notifications.change_channel.as_deref());

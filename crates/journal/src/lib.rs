@@ -11,7 +11,8 @@
 //!
 //! Each snapshot starts a new segment. Replay starts with the segment of the loaded snapshot, which
 //! may already contain some of that segment's changes. This is safe because a record either holds a
-//! complete item or names the version that it applies to.
+//! complete item or names the version that it applies to. A rename does neither for its target, so the
+//! [`RenameGate`] keeps it out of that part of the log.
 //!
 //! Rejected alternatives: a file per core needs a sync per file (`benches/journal.py --files`), and
 //! after a crash a search through all files for cut points that tear no transaction. A command log
@@ -27,27 +28,35 @@ use std::io::{self, Read, Seek};
 mod fault;
 mod flushes;
 pub mod full_disk;
+mod placement;
 mod queue;
 mod record;
 mod recovery;
+mod rename_gate;
 mod replay;
 mod segment;
 mod writer;
 
 pub use fault::JournalFault;
 pub use flushes::FlushCounts;
+pub use placement::{Destination, Placement};
 pub use queue::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
-pub use record::{Delta, JournalItem, JournalLayout, JournalRecord, JournalRecords, KeyState};
+pub use record::{
+    Delta, JournalItem, JournalLayout, JournalRecord, JournalRecords, KeyState, Rename,
+};
 pub use recovery::{JournalBase, JournalRecovery, ends_at_snapshot};
+pub use rename_gate::{RenameGate, RenameGuard};
 pub use replay::JournalReplay;
 pub use segment::OPENING_BYTES;
 pub use writer::{JournalWriter, SegmentOrigin};
 
 /// The version of the format that a standalone node writes. All versions have one layout. Version 2
-/// adds the contents of snapshot format 3 and commands such as HSETEX, and version 3 the deltas of strings
-/// and the function libraries.
-pub const FORMAT_VERSION: u32 = 3;
-/// The version that a cluster node writes, whose log has no deltas of strings.
+/// adds the contents of snapshot format 3 and commands such as HSETEX, version 3 the deltas of strings
+/// and the function libraries, and version 4 renames.
+pub const FORMAT_VERSION: u32 = 4;
+/// The version that a sharded store writes, and a store until its upgrade is finalized.
+pub const REPLICA_FORMAT_VERSION: u32 = 3;
+/// The version that a cache writes, whose log has no deltas of strings.
 pub const CLUSTER_FORMAT_VERSION: u32 = 2;
 /// The oldest version that is read. A cluster node writes it until its upgrade is finalized.
 pub const FORMAT_VERSION_MIN: u32 = 1;

@@ -13,6 +13,7 @@
 //! gone       KEY | version of a tombstone u64, or 0                      KEY: database u8 | length u16 | bytes
 //! item       KEY | type u8 | marks u8 | version u64 | [flags u32] [deadline u64] [token u64] | length u32 | content
 //! delta      KEY | [before u64] | after u64 | deadline u64 | marks u8 | command u16, or 0 | length u32 | arguments
+//! renamed    KEY | source KEY | before u64 | after u64 | deadline u64 | value bytes u32
 //! ```
 //!
 //! Numbers are little-endian. Each record starts with a kind byte, whose upper bits flag the
@@ -27,6 +28,8 @@
 //! Since format 3, a `delta` can also apply to a string, with SETRANGE or without a command, and a
 //! standalone node logs all its `libraries` after each change to one. `drop` removes the keys of one of several
 //! replica groups, and `patch` writes their long mark in parts.
+//!
+//! Since format 4, `renamed` gives a key the value of another one, whose `gone` follows.
 
 use ringlane_ring::KeySet;
 use ringlane_types::ValueType;
@@ -47,6 +50,7 @@ const CLEAR: u8 = 8;
 const LIBRARIES: u8 = 9;
 const DROP: u8 = 10;
 const PATCH: u8 = 11;
+const RENAMED: u8 = 12;
 const KIND: u8 = 0x0f;
 const IS_LATER_PART: u8 = 0x10;
 const HAS_FLAGS: u8 = 0x20;
@@ -100,6 +104,23 @@ pub enum KeyState<'b> {
     Item(JournalItem, &'b [u8]),
     /// The key's collection or long string has changed.
     Amended(Delta<'b>),
+    /// The key has taken the value of another key. See [`RenameGate`](crate::RenameGate).
+    Renamed(Rename<'b>),
+}
+
+/// The effect of RENAME or MOVE on its target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rename<'b> {
+    /// The key that has had the value.
+    pub source: Key<'b>,
+    /// The version that it had there.
+    pub before: u64,
+    /// The version that results.
+    pub after: u64,
+    /// The deadline that results.
+    pub deadline: Deadline,
+    /// The size of the value, which a reader may have to move to another core.
+    pub value_bytes: u32,
 }
 
 /// An item without key and value.
@@ -159,7 +180,7 @@ impl KeyState<'_> {
     /// Whether this changes the key's item, instead of replacing it.
     pub fn needs_base(&self) -> bool {
         match self {
-            Self::Gone(_) => false,
+            Self::Gone(_) | Self::Renamed(_) => false,
             Self::Item(item, _) => !item.is_first,
             Self::Amended(delta) => delta.before.is_some(),
         }
@@ -205,6 +226,28 @@ impl JournalItem {
             flags: if kind & HAS_FLAGS != 0 { reader.u32()? } else { 0 },
             deadline: if kind & HAS_DEADLINE != 0 { deadline(reader)? } else { Deadline::NEVER },
             token: (kind & HAS_TOKEN != 0).then(|| reader.u64()).transpose()?,
+        })
+    }
+}
+
+impl<'b> Rename<'b> {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_u8(self.source.database.number());
+        out.put_u16(u16::try_from(self.source.len()).expect("no key is longer"));
+        out.put(self.source.bytes);
+        out.put_u64(self.before);
+        out.put_u64(self.after);
+        out.put_u64(self.deadline.as_millis());
+        out.put_u32(self.value_bytes);
+    }
+
+    fn read(reader: &mut Reader<'b>) -> Result<Self, CodecError> {
+        Ok(Self {
+            source: key(reader)?,
+            before: reader.u64()?,
+            after: reader.u64()?,
+            deadline: deadline(reader)?,
+            value_bytes: reader.u32()?,
         })
     }
 }
@@ -263,6 +306,10 @@ impl<'b> JournalRecord<'b> {
                 out.put_u16(call.map_or(0, |call| call.function as u16));
                 out.put_long(call.map_or(&[], |call| call.arguments.0));
             }
+            Self::Key(key, KeyState::Renamed(rename)) => {
+                put_key(RENAMED, key, out);
+                rename.put(out);
+            }
         }
     }
 
@@ -283,6 +330,7 @@ impl<'b> JournalRecord<'b> {
             kind @ (DELTA | LATER_DELTA) => {
                 Self::Key(key(reader)?, KeyState::Amended(delta(kind, reader)?))
             }
+            RENAMED => Self::Key(key(reader)?, KeyState::Renamed(Rename::read(reader)?)),
             kind if kind & KIND == ITEM => Self::Key(
                 key(reader)?,
                 KeyState::Item(JournalItem::read(kind, reader)?, reader.long()?),
@@ -336,7 +384,7 @@ fn delta<'b>(kind: u8, reader: &mut Reader<'b>) -> Result<Delta<'b>, CodecError>
     Ok(Delta { before, after, deadline, marks, call })
 }
 
-/// Returns what follows the first record of `bytes`, if that is about a key. Only its lengths are read.
+/// Returns what follows the first record of `bytes`, if that is about one key. Only its lengths are read.
 #[inline]
 fn after_key_record(bytes: &[u8]) -> Option<&[u8]> {
     let (&[kind, _, low, high], rest) = bytes.split_first_chunk()?;
@@ -362,7 +410,7 @@ impl<'b> JournalRecords<'b> {
         Self(Reader::new(bytes))
     }
 
-    /// Iterates over the records that are not about a key. The others are neither decoded nor checked.
+    /// Iterates over the records that are about no key, or about two. The others are neither decoded nor checked.
     pub fn without_keys(mut self) -> impl Iterator<Item = Result<JournalRecord<'b>, CodecError>> {
         std::iter::from_fn(move || {
             let mut rest = self.0.rest();
@@ -422,7 +470,11 @@ mod tests {
 
     #[test]
     fn records_about_keys_can_be_skipped() {
-        let others = [JournalRecord::Mark(b"mark"), JournalRecord::Clear];
+        let source = Key::from(b"source");
+        let rename =
+            Rename { source, before: 1, after: 2, deadline: Deadline::NEVER, value_bytes: 3 };
+        let renamed = JournalRecord::Key(Key::from(b"target"), KeyState::Renamed(rename));
+        let others = [JournalRecord::Mark(b"mark"), renamed];
         for state in key_states() {
             let key = JournalRecord::Key(Key::from(b"key"), state);
             let mut bytes = Vec::new();

@@ -15,7 +15,7 @@ use ringlane_types::key::{Database, Databases, Key};
 use ringlane_types::time::{Deadline, Instant};
 
 use crate::segment::Batches;
-use crate::{JournalDisk, JournalLayout, JournalRecord, JournalRecords, JournalRecovery};
+use crate::{JournalDisk, JournalLayout, JournalRecord, JournalRecords, JournalRecovery, KeyState};
 
 const DATABASES: usize = Database::COUNT_MAX;
 /// Cap on the recovered next version. No core issues this many, and the cap leaves space for future
@@ -116,10 +116,14 @@ impl Replaying {
     #[inline]
     fn take<'b>(&mut self, record: JournalRecord<'b>) -> Option<JournalRecord<'b>> {
         match record {
-            JournalRecord::Key(key, state) => {
+            JournalRecord::Key(key, mut state) => {
                 let is_flushed = self.flushes.is_pending(self.core, key.database);
-                let key = Key { database: self.translation[key.database.index()], ..key };
-                return (!is_flushed).then_some(JournalRecord::Key(key, state));
+                let translated =
+                    |key: Key<'b>| Key { database: self.translation[key.database.index()], ..key };
+                if let KeyState::Renamed(rename) = &mut state {
+                    rename.source = translated(rename.source);
+                }
+                return (!is_flushed).then_some(JournalRecord::Key(translated(key), state));
             }
             JournalRecord::Flush(databases, version) => {
                 // A flush up to a version is idempotent, so it may be repeated.

@@ -521,6 +521,9 @@ impl Replicator {
                 Report::Applied { group, is_stored } => {
                     groups.get_mut(group).around.store.on_applied(is_stored)
                 }
+                Report::Stray(group, records) => {
+                    groups.get_mut(group).around.store.on_stray(&records)
+                }
                 Report::Part(group, reply) => {
                     if let Some(group) = groups.find(group) {
                         let offset = group.service.as_deref().map_or(0, Service::unlogged_bytes);

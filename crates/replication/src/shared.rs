@@ -25,7 +25,7 @@ use ringlane_coordinator::{
     CountRequest, GroupQuorums, PermitReport, ProvisionalChange, ReadRequest, Reader,
 };
 use ringlane_io::Host;
-use ringlane_journal::{JournalLayout, JournalReplay};
+use ringlane_journal::{JournalLayout, JournalReplay, RenameGate};
 use ringlane_ring::{Arcs, KeySet, Point};
 use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
@@ -254,6 +254,8 @@ pub enum Order {
     Apply { group: GroupKey, records: Vec<u8>, is_copying: bool },
     /// Free what a snapshot holds, if any core would lack that memory for a record of these `bytes`.
     LimitSave { group: GroupKey, bytes: usize },
+    /// Remove a [stray](ringlane_journal::Placement). [`Report::Stray`] follows.
+    TakeStray(GroupKey, KeyBuf),
     /// Remove the keys of one of several groups.
     Drop(KeySet),
     /// Take the database numbers of this layout, which a snapshot records.
@@ -401,6 +403,8 @@ pub enum Report {
     ReadsEnded,
     /// The core has completed an [`Order::Apply`], [`Order::LimitSave`] or [`Order::Drop`].
     Applied { group: GroupKey, is_stored: bool },
+    /// The records that rebuild the key of an [`Order::TakeStray`].
+    Stray(GroupKey, Vec<u8>),
     /// The reply to an [`Order::ReadPart`].
     Part(GroupKey, Box<PartReply>),
 }
@@ -410,6 +414,8 @@ pub enum Report {
 pub struct SharedReplication {
     /// The bounds of the log.
     pub limits: LogLimits,
+    /// Decides whether the cores may log a rename without its value.
+    pub rename_gate: Arc<RenameGate>,
     /// The cores whose coordinators still copy their keys.
     coordinating_cores: AtomicU32,
     is_running: AtomicBool,
@@ -496,6 +502,7 @@ impl SharedReplication {
         let cores = config.core_count();
         Self {
             limits,
+            rename_gate: Arc::default(),
             coordinating_cores: AtomicU32::new(cores as u32),
             is_running: (config.mode().leads_all_keys()).into(),
             scan_tag: AtomicU16::new(0),

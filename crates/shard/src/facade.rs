@@ -22,6 +22,7 @@ use crate::undo::UndoLog;
 use crate::versions::records::StoredRecord;
 use crate::{PagePool, Shard, ShardConfig};
 use ringlane_collections::Thresholds;
+use ringlane_journal::RenameGate;
 use ringlane_memory::config::{Eviction, LfuConfig};
 use ringlane_memory::region::PinToken;
 use ringlane_snapshot::CoreSummary;
@@ -50,6 +51,11 @@ impl Shard {
         self.observers.enable_journal(records_misses);
         self.journal_overdue();
         self.has_work = true;
+    }
+
+    /// Lets the journal record the renames that `gate` admits without their values.
+    pub fn set_rename_gate(&mut self, gate: Arc<RenameGate>) {
+        self.observers.rename_gate = Some(gate);
     }
 
     /// Passes the records and the next CAS token to `take`, and clears the records. They are held

@@ -4,6 +4,8 @@
 //! The shard reports each event once, and the hooks here pass it to the observers that exist. An
 //! observer that is disabled costs the common requests nothing.
 
+use std::sync::Arc;
+
 use crate::items::Items;
 use block_undo::BlockUndo;
 use changes::Feed;
@@ -14,6 +16,7 @@ use journal::Journal;
 use missing_keys::WatchedMissingKeys;
 use reply_cursor::Readings;
 use ringlane_collections::BlockId;
+use ringlane_journal::RenameGate;
 use ringlane_types::request::ItemRef;
 use snapshot::Saving;
 use withheld::Withheld;
@@ -39,6 +42,8 @@ pub(crate) struct Observers {
     feed: Option<Box<Feed>>,
     /// The records of this turn, on a node that logs its writes.
     journal: Option<Box<Journal>>,
+    /// Decides whether the journal may record a rename without its value.
+    pub(crate) rename_gate: Option<Arc<RenameGate>>,
     /// Journal records that wait for their transaction's commit.
     withheld: Box<Withheld>,
     /// The snapshot that is being taken.

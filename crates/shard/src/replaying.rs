@@ -28,6 +28,8 @@ use ringlane_types::key::{Databases, Key, KeyBuf};
 use ringlane_types::request::{Delete, Operation, Request, Response, Value};
 use ringlane_types::time::{Deadline, Instant};
 
+mod renames;
+
 /// A deadline that is nearer might pass before the replay ends.
 const REPLAY_MAX: Duration = Duration::from_secs(3600);
 
@@ -122,7 +124,7 @@ impl Shard {
         let version = match state {
             KeyState::Item(item, _) => item.version,
             KeyState::Amended(delta) => delta.after,
-            KeyState::Gone(_) => return false,
+            KeyState::Gone(_) | KeyState::Renamed(_) => return false,
         };
         // A coordinator, whose shard follows no log, can also restore an earlier version.
         self.items.wheel().is_held()
@@ -254,9 +256,16 @@ impl Shard {
                 }
                 feed = self.observers.suspend_feed();
             }
-            let outcome = apply(self, &change);
-            self.track_replayed(&change, now);
-            left_out += u64::from(outcome == LoadOutcome::NoSpace);
+            let mut apply = |shard: &mut Self, change: &JournalRecord<'_>| {
+                let outcome = apply(shard, change);
+                shard.track_replayed(change, now);
+                left_out += u64::from(outcome == LoadOutcome::NoSpace);
+            };
+            if let JournalRecord::Key(key, KeyState::Renamed(rename)) = change {
+                self.replay_rename(key, &rename, now, &mut apply);
+            } else {
+                apply(self, &change);
+            }
         }
         if is_announced {
             self.observers.resume_feed(feed);
@@ -310,6 +319,9 @@ impl Shard {
                     next = self.drop_keys(&keys, cursor, now);
                 }
             }
+            JournalRecord::Key(_, KeyState::Renamed(_)) => {
+                unreachable!("it is repeated or replaced")
+            }
             JournalRecord::Turn { .. }
             | JournalRecord::Layout(_)
             | JournalRecord::Mark(_)
@@ -323,23 +335,25 @@ impl Shard {
     pub fn end_replay(&mut self, now: Instant) {
         *self.collections.replayed_versions() = HashMap::new();
         for (key, (version, deadline)) in *self.overdue.take().unwrap_or_default() {
-            let request = self.look_up(key.get());
-            if let Ok((_, head)) = self.find_settled(&request, now)
-                && head.version == version
-                && (deadline.is_past(now) || !self.give_deadline(&request, &head, deadline, now))
+            self.end_overdue(key, version, deadline, now);
+        }
+    }
+
+    fn end_overdue(&mut self, key: KeyBuf, version: u64, deadline: Deadline, now: Instant) {
+        let request = self.look_up(key.get());
+        if let Ok((_, head)) = self.find_settled(&request, now)
+            && head.version == version
+            && (deadline.is_past(now) || !self.give_deadline(&request, &head, deadline, now))
+        {
+            let idle = item::seconds_between(self.items.used_at(&head), item::stamp(now));
+            keyspace!(self).remove_record(request.key, request.hash);
+            if deadline.is_past(now)
+                && version != 0
+                && self.versions.buries_expired(request.key.len(), Duration::from_secs(idle.into()))
             {
-                let idle = item::seconds_between(self.items.used_at(&head), item::stamp(now));
-                keyspace!(self).remove_record(request.key, request.hash);
-                if deadline.is_past(now)
-                    && version != 0
-                    && self
-                        .versions
-                        .buries_expired(request.key.len(), Duration::from_secs(idle.into()))
-                {
-                    keyspace!(self).put_tombstone(request.key, request.hash, version, now);
-                }
-                self.unlogged_removals.push(key);
+                keyspace!(self).put_tombstone(request.key, request.hash, version, now);
             }
+            self.unlogged_removals.push(key);
         }
     }
 

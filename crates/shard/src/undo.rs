@@ -19,6 +19,7 @@ use crate::keyspace::{Keyspace, naming};
 use crate::observers::Observers;
 use ringlane_memory::item::{self, HAS_TTL, Head};
 use ringlane_types::hash::KeyHash;
+use ringlane_types::key::KeyBuf;
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::request::{ItemRef, Request};
 use ringlane_types::time::{Deadline, Instant};
@@ -83,7 +84,7 @@ struct Entry {
     /// The bytes of the old value that have changed in place, and for a string their places, oldest first.
     copied: Vec<u8>,
     ranges: Vec<Range<usize>>,
-    /// An item on its way from this key to another, and its deadline. It has a pin of its own.
+    /// An item on its way from this key to another, and its deadline. It has a pin of its own, and still has this key.
     leaving: Option<(ItemRef, Deadline)>,
     /// A commit has paused at this key.
     is_committing: bool,
@@ -405,6 +406,9 @@ fn restore_name(request: &Request<'_>, item: ItemRef, keys: &mut Keyspace<'_>) {
     let head = Head::read(keys.items.memory(), item);
     if head.full_key(keys.items.memory()) != request.full_key() {
         if !keys.items.pins().is_dead(item) {
+            let latest = KeyBuf::from(head.full_key(keys.items.memory()));
+            let hash = keys.items.hash_of(&head);
+            keys.observers.journal_drop(&latest.bytes, hash, keys.items, keys.versions);
             keys.items.remove(&head, RemovalReason::Removed, keys.observers);
         }
         keys.items.rewrite_key(item, request.full_key());

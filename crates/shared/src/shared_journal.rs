@@ -11,12 +11,12 @@
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, fence};
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::Waker;
 
 use ringlane_config::{Fsync, JournalConfig};
 use ringlane_journal::full_disk::FullDisk;
-use ringlane_journal::{JournalIntake, JournalLane, JournalQueue, JournalTurn};
+use ringlane_journal::{JournalIntake, JournalLane, JournalQueue, JournalTurn, RenameGate};
 use ringlane_metrics::stats::persistence::JournalStatus;
 use ringlane_replication::host::Journal;
 
@@ -35,6 +35,8 @@ pub struct SharedJournal {
     pub config: JournalConfig,
     /// The records that wait for the writer.
     pub queue: JournalQueue,
+    /// Decides whether the cores may log a rename without its value.
+    pub rename_gate: Arc<RenameGate>,
     /// Queued bytes beyond which cores accept no requests.
     queue_bytes_max: u64,
     /// The queue's receiving end, until the writer starts and takes it.
@@ -73,6 +75,7 @@ impl SharedJournal {
         Self {
             config: config.clone(),
             queue,
+            rename_gate: Arc::default(),
             queue_bytes_max,
             intake: Mutex::new(Some(intake)),
             counted: Mutex::default(),

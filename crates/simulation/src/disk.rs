@@ -10,11 +10,12 @@ use ringlane_core::node::shared_journal::{POISON, SharedJournal};
 use ringlane_engine::Engine;
 use ringlane_journal::{
     FORMAT_VERSION, JournalIntake, JournalLane, JournalRecord, JournalRecovery, JournalReplay,
-    JournalWriter, SegmentOrigin,
+    JournalWriter, Placement, SegmentOrigin,
 };
 use ringlane_replication::checkpoint::Checkpoint;
 use ringlane_testing::power_cuts::FaultyDisk;
 use ringlane_types::hash::core_of;
+use ringlane_types::key::Key;
 use ringlane_types::time::Instant;
 use ringlane_types::wire::Reader;
 
@@ -141,27 +142,26 @@ fn replay(
 ) -> JournalReplay {
     let (pinned, hash_seed) = (node.config.databases_on_one_core(), engines[0].config().hash_seed);
     let (mut batches, count) = (vec![Vec::new(); engines.len()], engines.len() as u32);
-    let replay = recovery.replay(
-        disk,
-        Default::default(),
-        |_| true,
-        |change| match change {
-            JournalRecord::Key(key, _) => {
-                let core = core_of(key.placed_as(pinned), hash_seed, count);
-                change.put(&mut batches[core as usize]);
-            }
-            _ => batches.iter_mut().for_each(|batch| change.put(batch)),
-        },
-    );
+    let owner = |key: Key<'_>| core_of(key.placed_as(pinned), hash_seed, count) as usize;
+    let mut placement = Placement::default();
+    let put = |change: &JournalRecord<'_>| _ = placement.put(change, owner, &mut batches);
+    let replay = recovery.replay(disk, Default::default(), |_| true, put);
     let replay = replay.expect(SOUND);
     node.replication.iter().for_each(|it| it.expect_data(Checkpoint::of(&replay).as_ref()));
     let now = match node.running_log() {
         Some(_) => Checkpoint::of(&replay).map_or(Instant::default(), |it| it.time),
         None => node.clock.now(),
     };
+    let mut left_out = 0;
     for (engine, batch) in engines.iter_mut().zip(batches) {
         engine.set_log_time(node.running_log().map(|_| now));
-        let left_out = engine.shard_mut().replay_changes(&batch, now);
+        left_out += engine.shard_mut().replay_changes(&batch, now);
+    }
+    for (key, holder) in placement.take_strays() {
+        let records = engines[holder].shard_mut().take_stray(&key, now);
+        left_out += engines[owner(key.get())].shard_mut().replay_changes(&records, now);
+    }
+    for engine in engines {
         let evicted = engine.shard_mut().end_loading(0, now);
         assert_eq!(left_out + evicted, 0, "the logged data does not fit into the memory");
         engine.shard_mut().end_replay(now);

@@ -15,7 +15,7 @@ use ringlane_coordinator::ClientRef;
 use ringlane_engine::Transaction;
 use ringlane_journal::{
     FORMAT_VERSION, JournalBase, JournalDisk, JournalIntake, JournalLane, JournalQueue,
-    JournalRecovery, JournalTurn, JournalWriter, SegmentOrigin,
+    JournalRecovery, JournalTurn, JournalWriter, RenameGuard, SegmentOrigin,
 };
 use ringlane_types::Budget;
 use ringlane_types::key::{Database, Databases};
@@ -101,6 +101,8 @@ struct Process {
     is_failing: bool,
     /// A snapshot under way.
     saving: Option<(JournalBase, Vec<CoreRecords>)>,
+    /// Lasts until it has begun on all cores.
+    no_renames: Option<RenameGuard>,
 }
 
 /// What a core has saved so far and, once it has begun, whether there is more.
@@ -122,7 +124,18 @@ impl Process {
         }
         let history = vec![(queue.handed(), cores.items(origin.now))];
         let (is_failing, saving) = (false, None);
-        Self { cores, queue, lanes, intake, open: 0, writer, history, is_failing, saving }
+        Self {
+            cores,
+            queue,
+            lanes,
+            intake,
+            open: 0,
+            writer,
+            history,
+            is_failing,
+            saving,
+            no_renames: None,
+        }
     }
 }
 
@@ -326,6 +339,8 @@ impl Life {
                 && self.write(true)
                 && self.process.writer.rotate(base.id, origin).is_ok()
             {
+                // Each turn has ended with its hand-over.
+                self.process.no_renames = Some(self.process.cores.rename_gate.close_for_snapshot());
                 let engines = &mut self.process.cores.engines;
                 engines.iter_mut().for_each(|engine| engine.request_save(self.now));
                 self.process.saving = Some((base, vec![(Vec::new(), None); engines.len()]));
@@ -340,6 +355,7 @@ impl Life {
         for _ in 0..self.chance.below(24) {
             *has_more = *has_more && engine.save_slice(records, self.now);
         }
+        self.process.no_renames.take_if(|_| files.iter().all(|(_, has_more)| has_more.is_some()));
         if files.iter().all(|(_, has_more)| *has_more == Some(false)) && self.is_whole() {
             self.end_snapshot();
         }

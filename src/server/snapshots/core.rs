@@ -15,6 +15,7 @@ use ringlane_engine::{Engine, LoadingState, SaveStart};
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_shard::SaveBacklog;
 use ringlane_snapshot::CoreSummary;
+use ringlane_types::key::KeyBuf;
 use ringlane_types::time::Instant;
 
 mod journal_start;
@@ -36,9 +37,9 @@ const STALL_MAX: Duration = Duration::from_secs(2);
 /// An instruction from the snapshot writer to a core.
 pub(super) enum Order {
     /// Load these batches until their senders are gone, then report.
-    Load(Receiver<Vec<u8>>, Sender<LoadTally>, Box<LoadTerms>),
+    Load(Receiver<LoadInput>, Sender<LoadTally>, Box<LoadTerms>),
     /// Like `Load`, for changes from the write-ahead log.
-    Replay(Receiver<Vec<u8>>, Sender<LoadTally>),
+    Replay(Receiver<LoadInput>, Sender<LoadTally>),
     /// Begin to log changes.
     Journal(JournalStart),
     /// Drop what was loaded.
@@ -59,6 +60,14 @@ pub(super) enum Order {
     Close,
     /// Abandon the snapshot.
     Abandon,
+}
+
+/// What a core gets while it loads.
+pub(super) enum LoadInput {
+    /// A batch of records.
+    Records(Vec<u8>),
+    /// Remove this [stray](ringlane_journal::Placement), and send the records that rebuild it.
+    TakeStray(KeyBuf, Sender<Vec<u8>>),
 }
 
 /// The metadata that a core needs to load a snapshot.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
-use super::core::{LoadTerms, Order};
+use super::core::{LoadInput, LoadTerms, Order};
 use super::restoring::Restored;
 use super::verdict::{Cause, Omission};
 use super::{LOOK_EVERY, SnapshotWriter, shared};
@@ -188,7 +188,7 @@ impl Reading<'_> {
     }
 
     /// Reads files until none is left, or another reader has found a fault.
-    fn read_files(&self, cores: &[SyncSender<Vec<u8>>]) -> Result<(), String> {
+    fn read_files(&self, cores: &[SyncSender<LoadInput>]) -> Result<(), String> {
         let mut batches = vec![Vec::new(); cores.len()];
         loop {
             let file = self.next_file.fetch_add(1, Relaxed);
@@ -201,14 +201,17 @@ impl Reading<'_> {
         if self.node.is_stopping() {
             return Err("the node stops".into());
         }
-        cores.iter().zip(batches).for_each(|(core, batch)| _ = core.send(batch));
+        cores
+            .iter()
+            .zip(batches)
+            .for_each(|(core, batch)| _ = core.send(LoadInput::Records(batch)));
         Ok(())
     }
 
     fn read_file(
         &self,
         file: usize,
-        cores: &[SyncSender<Vec<u8>>],
+        cores: &[SyncSender<LoadInput>],
         batches: &mut [Vec<u8>],
     ) -> Result<(), String> {
         let goes_on = |bytes| {
@@ -231,7 +234,8 @@ impl Reading<'_> {
             record.put(&mut batches[core]);
             if batches[core].len() >= BATCH_BYTES {
                 let empty = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 8);
-                let _ = cores[core].send(mem::replace(&mut batches[core], empty));
+                let _ =
+                    cores[core].send(LoadInput::Records(mem::replace(&mut batches[core], empty)));
             }
         })
     }

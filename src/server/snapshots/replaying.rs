@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::Instant;
 
-use super::core::{JournalStart, Order};
+use super::core::{JournalStart, LoadInput, Order};
 use super::restoring::Restored;
 use super::unsaved::Unsaved;
 use super::verdict::{Cause, Omission};
@@ -16,13 +16,14 @@ use crate::server::journal::{JournalHandle, Unsettled};
 use crate::server::node::Node;
 use ringlane_journal::{
     JournalBase, JournalFault, JournalLayout, JournalRecord, JournalRecovery, JournalReplay,
+    Placement,
 };
 use ringlane_metrics::faults::Fault;
 use ringlane_metrics::stats::persistence::LoadTally;
 use ringlane_snapshot::SnapshotManifest;
 use ringlane_sys::log_directory::JournalDirectory;
 use ringlane_types::hash::core_of;
-use ringlane_types::key::{Database, Databases};
+use ringlane_types::key::{Database, Databases, Key};
 
 /// Bytes that are collected for a core, and how many such batches may wait there.
 const BATCH_BYTES: usize = 32 << 10;
@@ -220,9 +221,9 @@ impl SnapshotWriter {
         let begin = |core| {
             let (sender, batches) = mpsc::sync_channel(BATCHES_WAITING);
             self.order(node, core, Order::Replay(batches, report.clone()));
-            (sender, Vec::new())
+            sender
         };
-        let mut cores: Vec<_> = (0..self.orders.len()).map(begin).collect();
+        let cores: Vec<_> = (0..self.orders.len()).map(begin).collect();
         let (count, all, mut read) = (cores.len() as u32, recovery.bytes().max(1), 0);
         let goes_on = |bytes| {
             read += bytes;
@@ -232,26 +233,30 @@ impl SnapshotWriter {
             !node.is_stopping()
         };
         let mut changes = [0; Database::COUNT_MAX];
+        let pinned = node.config.databases_on_one_core();
+        let owner = |key: Key<'_>| core_of(key.placed_as(pinned), self.hash_seed, count) as usize;
+        let mut batches = vec![Vec::new(); cores.len()];
+        let mut placement = Placement::default();
         let replay = recovery.replay(directory, base, goes_on, |change| {
-            let concerned = match change {
-                JournalRecord::Key(key, _) => {
-                    changes[key.database.index()] += 1;
-                    let placed = key.placed_as(node.config.databases_on_one_core());
-                    &mut cores[core_of(placed, self.hash_seed, count) as usize..][..1]
-                }
-                _ => &mut cores[..],
-            };
-            for (core, batch) in concerned {
-                change.put(batch);
-                if batch.len() >= BATCH_BYTES {
-                    let _ = core.send(mem::replace(
-                        batch,
-                        Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 8),
-                    ));
+            if let JournalRecord::Key(key, _) = change {
+                changes[key.database.index()] += 1;
+            }
+            for core in placement.put(change, owner, &mut batches) {
+                if batches[core].len() >= BATCH_BYTES {
+                    let empty = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 8);
+                    let batch = mem::replace(&mut batches[core], empty);
+                    let _ = cores[core].send(LoadInput::Records(batch));
                 }
             }
         });
-        cores.into_iter().for_each(|(core, batch)| _ = core.send(batch));
+        cores.iter().zip(batches).for_each(|(core, it)| _ = core.send(LoadInput::Records(it)));
+        for (key, holder) in placement.take_strays() {
+            let (sender, records) = mpsc::channel();
+            let own = &cores[owner(key.get())];
+            let _ = cores[holder].send(LoadInput::TakeStray(key, sender));
+            records.iter().for_each(|records| _ = own.send(LoadInput::Records(records)));
+        }
+        drop(cores);
         drop(report);
         let mut tally = reports.iter().fold(LoadTally::default(), |all, core| LoadTally {
             items: all.items + core.items,

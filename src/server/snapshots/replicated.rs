@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter};
 use crate::server::node::Node;
+use ringlane_cluster_types::link::STORE_VERSION;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_config::Fsync;
 use ringlane_journal::{JournalLayout, JournalRecovery, JournalReplay};
@@ -264,7 +265,7 @@ pub(super) fn prepare_load(node: &Node, manifest: &mut SnapshotManifest) {
         return;
     };
     if is_adoptable(manifest) {
-        adopt(manifest, &cluster.node_id);
+        adopt(manifest, &cluster.node_id, node.config.mode().leads_all_keys());
     }
     if node.journal.is_none() || shared.log_time() == Instant::default() {
         shared.set_log_time(checkpoint_of(manifest).unwrap_or_default().time);
@@ -280,8 +281,11 @@ fn is_adoptable(manifest: &SnapshotManifest) -> bool {
 
 /// Gives a checkpoint to the snapshot of a standalone node, an import or a merge. Its id becomes that of
 /// the cluster, so the node joins no cluster that has begun with other keys.
-fn adopt(manifest: &mut SnapshotManifest, node_id: &str) {
-    let metadata = RecoveryMetadata::of_founder(manifest.id, node_id, manifest.begun);
+fn adopt(manifest: &mut SnapshotManifest, node_id: &str, is_store: bool) {
+    let mut metadata = RecoveryMetadata::of_founder(manifest.id, node_id, manifest.begun);
+    if is_store {
+        metadata.link_version = STORE_VERSION;
+    }
     let next_version = manifest.files.iter().map(|it| it.summary.next_version).fold(0, u64::max);
     let first = &mut manifest.files[0].summary;
     let layout = JournalLayout { shown: first.shown, flush_due: first.flush_due };
@@ -349,7 +353,7 @@ impl<'n> ReplicaSnapshot<'n> {
 }
 
 /// Waits for the replicator's message, or until it closes the channel.
-fn receive<M>(channel: &Receiver<M>, node: &Node) -> Result<Option<M>, Unsaved> {
+pub(super) fn receive<M>(channel: &Receiver<M>, node: &Node) -> Result<Option<M>, Unsaved> {
     loop {
         match channel.recv_timeout(LOOK_EVERY) {
             _ if node.is_stopping() => return Err(Unsaved::Overtaken),

@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 
 use super::collection::Collection;
 use super::core::Order;
-use super::replicated::{ReplicaSnapshot, is_backup};
+use super::replicated::{ReplicaSnapshot, is_backup, receive};
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter, pending_flush, shared};
 use crate::server::node::Node;
 use crate::server::scripts;
 use ringlane_engine::SaveStart;
+use ringlane_journal::{RenameGate, RenameGuard};
 use ringlane_metrics::faults::Fault;
 use ringlane_replication::shared::Pause;
 use ringlane_snapshot::{
@@ -28,6 +29,9 @@ use ringlane_types::time::Instant as WallTime;
 /// The most lag that the rate limiter makes up by writing faster.
 const BURST: Duration = Duration::from_millis(20);
 
+/// The time that the cores get for a hand-over, before they are woken again.
+const HANDOVER_WAIT: Duration = Duration::from_millis(1);
+
 /// The circumstances of a snapshot.
 #[derive(Clone, Copy)]
 pub(super) struct Occasion {
@@ -35,6 +39,28 @@ pub(super) struct Occasion {
     pub(super) is_final: bool,
     /// The node may lack writes of its cluster.
     pub(super) is_outdated: bool,
+}
+
+/// What has to last until a snapshot has begun on all cores.
+struct Holds<'n> {
+    no_renames: Option<RenameGuard>,
+    pause: Option<Pause<'n>>,
+}
+
+/// Closes the node's gate, and waits until the write-ahead log has been handed all renames that have passed it.
+fn keep_renames_out(gate: &RenameGate, node: &Node) -> Result<RenameGuard, Unsaved> {
+    let guard = gate.close_for_snapshot();
+    while !gate.is_clear() {
+        if node.is_stopping() {
+            return Err(Unsaved::Overtaken);
+        }
+        node.wake_all();
+        std::thread::sleep(HANDOVER_WAIT);
+    }
+    if let Some(log) = node.running_log().filter(|_| node.config.mode().leads_all_keys()) {
+        receive(&log.request_checkpoint(&node.host), node)?;
+    }
+    Ok(guard)
 }
 
 impl SnapshotWriter {
@@ -92,10 +118,13 @@ impl SnapshotWriter {
             BatchWriter::with_format(format(), file, id, core as u32, self.config.compression)
         };
         let mut writers = (0..self.orders.len()).map(open).collect::<io::Result<Vec<_>>>()?;
+        let gate = node.rename_gate().filter(|_| node.journal.is_some() && !is_final);
+        let no_renames = gate.map(|gate| keep_renames_out(gate, node)).transpose()?;
         self.mark_snapshot(id, is_final)?;
         let mut replica = ReplicaSnapshot::begin(node, is_final)?;
         let pause = replica.as_mut().and_then(|it| it.pause.take());
-        let mut files = self.collect(node, &mut writers, is_final, start, pause)?;
+        let mut files =
+            self.collect(node, &mut writers, is_final, start, Holds { no_renames, pause })?;
         if let Some(scripts) = &node.scripts {
             let libraries = start.libraries.take().unwrap_or_else(|| scripts.dump());
             directory::replace(&path.join(scripts::LIBRARIES), &libraries)?;
@@ -136,14 +165,14 @@ impl SnapshotWriter {
     }
 
     /// Writes all cores' records and end markers. Stores what they knew at first in `start`, and ends
-    /// the `pause` when all have begun.
+    /// the `holds` when all have begun.
     fn collect(
         &self,
         node: &Node,
         writers: &mut [BatchWriter<DirectWriter>],
         is_final: bool,
         start: &mut SaveStart,
-        mut pause: Option<Pause<'_>>,
+        mut holds: Holds<'_>,
     ) -> Result<Vec<CoreFile>, Unsaved> {
         // No log completes the transactions that a rolling snapshot would hold in part.
         let has_groups = node.running_log().is_some() && !node.config.mode().leads_all_keys();
@@ -158,7 +187,7 @@ impl SnapshotWriter {
             if pending_flush(node).is_some() {
                 return Err(Unsaved::Failed("the disk of the write-ahead log is full".into()));
             }
-            if node.save_backlogs.is_urgent() || pause.is_some() {
+            if node.save_backlogs.is_urgent() || holds.pause.is_some() {
                 due = Instant::now();
             }
             if let Some(early) = due.checked_duration_since(Instant::now()).filter(|_| !is_final) {
@@ -171,7 +200,8 @@ impl SnapshotWriter {
                 due = due.max(Instant::now() - BURST) + Duration::from_secs_f64(share);
                 Ok(())
             })?;
-            pause.take_if(|_| collection.has_begun());
+            holds.no_renames.take_if(|_| collection.has_begun());
+            holds.pause.take_if(|_| collection.has_begun());
         }
         std::mem::swap(start, &mut collection.start);
         let files = writers.iter_mut().zip(collection.summaries());

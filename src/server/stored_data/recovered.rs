@@ -162,7 +162,12 @@ impl Recovered {
     /// Whether the loaded data, or a roster such as the one with the `agreed` link version, has
     /// shown that the cluster's upgrade is finalized.
     pub(crate) fn is_finalized(&self, agreed: Option<u16>) -> bool {
-        self.state().raise_link_version(agreed) >= link::VERSION
+        self.link_version(agreed) >= link::VERSION
+    }
+
+    /// The highest link version of the loaded data and of all rosters, including the `agreed` one.
+    pub(crate) fn link_version(&self, agreed: Option<u16>) -> u16 {
+        self.state().raise_link_version(agreed)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -153,8 +153,8 @@ impl ClusterManager {
         let clock_ahead = || self.is_ahead_of_the_others().then_some(Obstacle::ClockAhead);
         // Coordinators could not use the data of several groups.
         let needs_groups = self.has_left_quorums
-            || self.heritage(now).is_some_and(|it| it.link_version >= GROUPS_VERSION);
-        let newer_data = (needs_groups && self.common_link_version() < GROUPS_VERSION)
+            || self.heritage(now).is_some_and(|it| it.link_version == GROUPS_VERSION);
+        let newer_data = (needs_groups && self.common_link_version() != GROUPS_VERSION)
             .then_some(Obstacle::NewerData);
         bootstrap.obstacle = bootstrap
             .obstacle

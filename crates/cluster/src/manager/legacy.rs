@@ -42,7 +42,7 @@ fn common<K>(reports: &BTreeMap<K, MigrationStage>, count: usize) -> MigrationSt
 impl ClusterManager {
     /// Whether this member would leave the coordinators with the upgrade.
     pub(super) fn needs_migration(&self) -> bool {
-        self.settings.membership.link_version >= GROUPS_VERSION
+        self.settings.membership.link_version == GROUPS_VERSION
             && self.is_in_roster()
             && !self.is_finalized()
     }

@@ -280,7 +280,7 @@ impl Shard {
                 let report = WorkReport { outcome: WorkOutcome::Committed, version: after, reason };
                 self.apply_report((key.bytes, hash), &report, now);
             }
-            KeyState::Item(..) | KeyState::Amended(_) => {}
+            KeyState::Item(..) | KeyState::Amended(_) | KeyState::Renamed(_) => {}
         }
     }
 

@@ -6,20 +6,20 @@
 //! from the old one, and `RenameTo` links it again. In between, the transaction's undo log holds it.
 //!
 //! A shard declines if it has to record the value under its new key, and the caller then copies the
-//! value in pieces. Rejected alternative: a log record that names both keys. Replay may put them on
-//! different cores, and may begin with a snapshot in which the old key is already gone.
+//! value in pieces. The journal needs no value if the node's [gate](ringlane_journal::RenameGate) admits the rename.
 
 use crate::Shard;
 use crate::allocator::compaction::Overdraft;
 use crate::items::linking::RemovalReason;
 use crate::keyspace::{Keyspace, keyspace};
+use ringlane_journal::Rename;
 use ringlane_memory::item::{self, BINARY_KEY, EXTENDED, EXTENSIONS, FETCHED, Head, Shape};
 use ringlane_types::ValueType;
 use ringlane_types::call::{Call, KeyCommand, integer};
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::KEY_BYTES_MAX;
-use ringlane_types::request::{Request, Response};
+use ringlane_types::key::{KEY_BYTES_MAX, KeyBuf};
+use ringlane_types::request::{ItemRef, Request, Response};
 use ringlane_types::time::Instant;
 
 impl Shard {
@@ -53,10 +53,8 @@ impl Shard {
         now: Instant,
     ) -> Option<(Head, usize)> {
         let Self { observers, items, .. } = self;
-        let records_values = observers.has_journal()
-            || observers.is_saving()
-            || observers.dirty.is_some()
-            || self.loading_filter.is_some();
+        let records_values =
+            observers.is_saving() || observers.dirty.is_some() || self.loading_filter.is_some();
         (!records_values && key_bytes <= KEY_BYTES_MAX && items.has_chunk_for(key_bytes))
             .then_some(())?;
         let (_, head) = self.find_settled(request, now).ok()?;
@@ -65,7 +63,8 @@ impl Shard {
             && !(self.items.pins().is_pinned_once(head.item)
                 && self.undo.pinned_by(request.hash, head.item).is_some());
         let widest = Shape { key_bytes, extensions: shape.extensions | EXTENDED, ..shape };
-        (shape.chained && !is_shared).then_some((head, widest.chunk_bytes()))
+        let is_logged = self.observers.logs_renamed_value(head.value_bytes(self.items.memory()));
+        (shape.chained && !is_shared && !is_logged).then_some((head, widest.chunk_bytes()))
     }
 
     fn prepare_rename(
@@ -110,6 +109,7 @@ impl Shard {
         self.undo.hold_for_rename(request.hash, &head, &mut self.items)?;
         self.allocator.use_item(&head, now, &mut self.items);
         self.items.remove(&head, RemovalReason::Removed, &mut self.observers);
+        self.observers.journal_later();
         Some(request.hash.to_bits() as i64)
     }
 
@@ -123,25 +123,62 @@ impl Shard {
         let Some((item, deadline)) = self.undo.take_renamed(source) else {
             return Response::OutOfMemory;
         };
+        let old = Head::read(self.items.memory(), item);
+        let source = KeyBuf::from(old.full_key(self.items.memory()));
+        let rename = Rename {
+            source: source.get(),
+            before: old.version,
+            after: self.versions.take_cas(),
+            deadline,
+            value_bytes: old.value_bytes(self.items.memory()) as u32,
+        };
+        if !self.link_renamed(request, item, &rename, now) {
+            return Response::OutOfMemory;
+        }
+        self.observers.journal_rename(request, rename, &mut self.items, &self.versions);
+        Response::Stored { cas: rename.after, value_bytes: 0 }
+    }
+
+    /// Repeats a logged rename of the `source` to the key of `target`. False if the value has to be copied.
+    pub(crate) fn repeat_rename(
+        &mut self,
+        source: &Request<'_>,
+        target: &Request<'_>,
+        rename: &Rename<'_>,
+        now: Instant,
+    ) -> bool {
+        if self.prepare_rename(source, target.key.len(), now).is_none() {
+            return false;
+        }
+        let Ok((_, head)) = self.find_settled(source, now) else { return false };
+        self.items.pin_exempt(head.item);
+        self.items.remove(&head, RemovalReason::Removed, &mut self.observers);
+        self.link_renamed(target, head.item, rename, now)
+    }
+
+    /// Gives the request's key to a removed item, and ends its pin. False if the index is full.
+    fn link_renamed(
+        &mut self,
+        request: &Request<'_>,
+        item: ItemRef,
+        &Rename { after, deadline, .. }: &Rename<'_>,
+        now: Instant,
+    ) -> bool {
         self.items.rewrite_key(item, request.full_key());
         let head = Head::read(self.items.memory(), item);
         let value_type = self.items.type_of(&head);
         let typed = if value_type == ValueType::String { 0 } else { BINARY_KEY };
-        let version = self.versions.take_cas();
         item::set_marks(self.items.memory_mut(), item, head.marks & (EXTENSIONS | FETCHED) | typed);
-        item::set_version(self.items.memory_mut(), item, version);
+        item::set_version(self.items.memory_mut(), item, after);
         self.items.write_deadline(item, deadline, now);
         let is_linked = self.allocator.revive(request, item, now, &mut keyspace!(self));
         self.items.unpin(item, &mut self.observers);
-        if !is_linked {
-            return Response::OutOfMemory;
-        }
-        if value_type == ValueType::Hash {
+        if is_linked && value_type == ValueType::Hash {
             self.expiry.record(request.hash, now);
         }
-        if value_type != ValueType::String {
+        if is_linked && value_type != ValueType::String {
             self.collections.record_filled(request);
         }
-        Response::Stored { cas: version, value_bytes: 0 }
+        is_linked
     }
 }

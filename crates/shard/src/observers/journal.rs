@@ -22,7 +22,7 @@ use crate::versions::Versions;
 use crate::versions::records::{LiveRecord, StoredRecord};
 use long_strings::{LONG_BYTES, LongString, LongStrings, PartialChange};
 use ringlane_collections::{BlockReader, Collection};
-use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState};
+use ringlane_journal::{Delta, JournalItem, JournalRecord, JournalRecords, KeyState, RenameGuard};
 use ringlane_memory::item::Head;
 use ringlane_snapshot::put_element;
 use ringlane_types::ValueType;
@@ -34,6 +34,7 @@ use ringlane_types::request::{Operation, Request, StoreMode};
 use ringlane_types::time::{Deadline, Instant};
 
 pub(crate) mod long_strings;
+mod renames;
 
 /// Record bytes that cost as much as moving an item, so that a turn ends before it writes too many.
 const BYTES_PER_WORK: usize = 512;
@@ -62,6 +63,9 @@ pub(crate) struct Journal {
     is_of_leader: bool,
     /// A mark has followed the last flush.
     is_marked: bool,
+    /// Counts at the gate while `records` has a rename, and for one more hand-over. By then they have been passed on.
+    renamed: Option<RenameGuard>,
+    handed_rename: Option<RenameGuard>,
 }
 
 #[derive(Clone, Copy)]
@@ -153,6 +157,7 @@ impl Observers {
             return take(&mut Vec::new(), versions.next_version());
         }
         take(&mut journal.records, versions.next_version());
+        journal.handed_rename = journal.renamed.take();
         journal.records.clear();
         journal.records.shrink_to(KEPT_BYTES);
     }

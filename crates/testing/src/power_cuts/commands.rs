@@ -3,7 +3,8 @@
 use super::Chance;
 use super::cores::{DATABASES, KEYS};
 
-/// `K` is the key, `L` another one, `N` a small number, `V` a value, `T` milliseconds, and `*` many elements.
+/// `K` is the key, `L` another one, `N` a small number, `V` a value, `T` milliseconds, `D` a database,
+/// `*` some or many elements, and `+` many.
 const STRINGS: &[&str] = &[
     "SET K V",
     "SET K N",
@@ -49,6 +50,9 @@ const SEVERAL: &[&str] = &[
     "ZUNIONSTORE K 2 zset set",
     "SORT set ALPHA STORE K",
 ];
+/// Values that are renamed in place, also only within transactions.
+const RENAMES: &[&str] =
+    &["RENAME K L", "RENAME K L", "RENAME K L", "MOVE K D", "RPUSH K +", "SETRANGE K 40000 V"];
 const ALL_KEYS: &[&str] = &["FLUSHDB", "SWAPDB 0 1"];
 const MEMCACHED: &[&str] = &[
     "set K N 0 2\r\nok",
@@ -81,6 +85,7 @@ pub(super) fn transaction(chance: &mut Chance) -> Vec<u8> {
         bytes.extend(match chance.below(40) {
             0 => resp(&words(chance.pick(ALL_KEYS), key, chance)),
             1..8 => resp(&words(chance.pick(SEVERAL), key, chance)),
+            8..20 => resp(&words(chance.pick(RENAMES), key, chance)),
             _ => command(key, chance),
         });
     }
@@ -119,9 +124,10 @@ fn words(template: &str, key: &str, chance: &mut Chance) -> Vec<String> {
             "N" => words.push(chance.below(6).to_string()),
             "V" => words.push(format!("value{}", chance.below(1000))),
             "T" => words.push((1 + chance.below(1500)).to_string()),
-            "*" => {
+            "D" => words.push(chance.below(DATABASES.into()).to_string()),
+            "*" | "+" => {
                 // Enough for several blocks and slices.
-                let count = if chance.one_in(8) { 700 } else { 6 };
+                let count = if word == "+" || chance.one_in(8) { 700 } else { 6 };
                 words.extend((0..count).map(|_| chance.below(1_000_000_000).to_string()));
             }
             _ => words.push(word.into()),

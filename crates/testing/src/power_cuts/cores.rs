@@ -12,7 +12,9 @@ use ringlane_cluster_types::link::Peer;
 use ringlane_coordinator::ClientRef;
 use ringlane_engine::cluster::PeerOutbox;
 use ringlane_engine::{Engine, EngineConfig, Outbox, Session, Transaction};
-use ringlane_journal::{JournalBase, JournalDisk, JournalLayout, JournalRecord, JournalRecovery};
+use ringlane_journal::{
+    JournalBase, JournalDisk, JournalLayout, JournalRecord, JournalRecovery, Placement, RenameGate,
+};
 use ringlane_protocol::{Context, Limits};
 use ringlane_shard::{Eviction, ShardConfig};
 use ringlane_snapshot::{CoreSummary, SavedRecords};
@@ -66,6 +68,7 @@ pub(super) struct Cores {
     pub(super) engines: Vec<Engine>,
     /// Transactions on their way, each with the core that it goes to.
     pub(super) travelling: Vec<(u32, Box<Transaction>)>,
+    pub(super) rename_gate: Arc<RenameGate>,
     seed: u64,
     clients: u32,
 }
@@ -101,6 +104,8 @@ impl Cores {
     /// Empty ones, among which `seed` divides the keys.
     pub(super) fn new(core_count: u32, memory_bytes: u64, seed: u64) -> Self {
         let secret = Arc::new(HashSecret::of_seed(seed));
+        let rename_gate = Arc::<RenameGate>::default();
+        rename_gate.open(0);
         let engine = |core| {
             let mut engine = Engine::new(EngineConfig {
                 core,
@@ -117,11 +122,13 @@ impl Cores {
                 pipeline_bytes_max: 1 << 20,
             });
             engine.shard_mut().expect_replay();
+            engine.shard_mut().set_rename_gate(rename_gate.clone());
             engine
         };
         Self {
             engines: (0..core_count).map(engine).collect(),
             travelling: Vec::new(),
+            rename_gate,
             seed,
             clients: 0,
         }
@@ -156,15 +163,21 @@ impl Cores {
             }
         }
         let mut batches = vec![Vec::new(); self.engines.len()];
-        let visit = |change: &JournalRecord<'_>| match change {
-            JournalRecord::Key(key, _) => change.put(&mut batches[self.owner(key.bytes)]),
-            _ => batches.iter_mut().for_each(|batch| change.put(batch)),
-        };
+        let mut placement = Placement::default();
+        let owner = |key: Key<'_>| self.owner(key.bytes);
+        let visit = |change: &JournalRecord<'_>| _ = placement.put(change, owner, &mut batches);
         let replay = recovery
             .replay(disk, (layout, BTreeMap::new()), |_| true, visit)
             .expect("it was checked");
         for (engine, batch) in self.engines.iter_mut().zip(batches) {
             engine.shard_mut().replay_changes(&batch, now);
+        }
+        for (key, holder) in placement.take_strays() {
+            let records = self.engines[holder].shard_mut().take_stray(&key, now);
+            let owner = self.owner(&key.bytes);
+            self.engines[owner].shard_mut().replay_changes(&records, now);
+        }
+        for engine in &mut self.engines {
             engine.shard_mut().end_replay(now);
             engine.take_replayed_layout(&replay);
             engine.shard_mut().end_loading(replay.next_version, now);

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use super::{CoreSnapshots, LoadTerms};
+use super::{CoreSnapshots, LoadInput, LoadTerms};
 use crate::server::node::Node;
 use crate::server::snapshots::shared;
 use ringlane_engine::{Engine, LoadingState};
@@ -26,7 +26,7 @@ const BATCH_PATIENCE: Duration = Duration::from_micros(100);
 
 /// Records that are being loaded.
 pub(super) struct Load {
-    pub(super) batches: Receiver<Vec<u8>>,
+    pub(super) batches: Receiver<LoadInput>,
     pub(super) report: Sender<LoadTally>,
     /// `None` when replaying the write-ahead log.
     pub(super) terms: Option<Box<LoadTerms>>,
@@ -91,14 +91,19 @@ impl CoreSnapshots {
     fn load_batch(&mut self, engine: &mut Engine, node: &Node, now: Instant) -> bool {
         let Some(Load { batches, report, terms, tally }) = &mut self.load else { return false };
         match batches.recv_timeout(BATCH_PATIENCE) {
-            Ok(batch) if terms.is_none() => {
+            Ok(LoadInput::TakeStray(key, to)) => {
+                _ = to.send(engine.shard_mut().take_stray(&key, now))
+            }
+            Ok(LoadInput::Records(batch)) if terms.is_none() => {
                 tally.left_out += engine.shard_mut().replay_changes(&batch, now)
             }
-            Ok(batch) => engine.shard_mut().load_records(&batch, now, |outcome| match outcome {
-                LoadOutcome::Done => {}
-                LoadOutcome::Expired => tally.expired += 1,
-                LoadOutcome::NoSpace => tally.left_out += 1,
-            }),
+            Ok(LoadInput::Records(batch)) => {
+                engine.shard_mut().load_records(&batch, now, |outcome| match outcome {
+                    LoadOutcome::Done => {}
+                    LoadOutcome::Expired => tally.expired += 1,
+                    LoadOutcome::NoSpace => tally.left_out += 1,
+                })
+            }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
                 let (next_version, chosen) =

@@ -208,8 +208,10 @@ impl Service {
         self.logged_bytes += self.batch.whole_records().len() as u64;
         group.around.copies.on_entry(self.batch.whole_records(), limits.entry_bytes_max);
         let mut entry = Vec::new();
+        let renamed_bytes = self.batch.renamed_bytes();
         let turns = self.batch.cut(&mut entry);
-        let transfer = Duration::from_secs((entry.len() / BYTES_PER_SECOND_MIN) as u64);
+        let transfer =
+            Duration::from_secs(((entry.len() + renamed_bytes) / BYTES_PER_SECOND_MIN) as u64);
         self.commit_by = self.commit_by.max(cx.uptime + cx.config().operation_timeout + transfer);
         let since = cx.uptime;
         let until = self.commit_by;

@@ -16,7 +16,7 @@ use crate::checkpoint::Definitions;
 use crate::cores::Cores;
 use crate::protocol::{Change, NotStored, Progress};
 use crate::shared::{GroupKey, Order, REPLICATOR_CORE, SharedReplication};
-use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
+use ringlane_journal::{Destination, JournalRecord, JournalRecords, KeyState, Placement};
 use ringlane_ring::{Arcs, KeyPoints, KeySet};
 use ringlane_scripts::Scripts;
 use ringlane_types::hash::core_of;
@@ -33,6 +33,30 @@ pub(crate) struct Shards {
     pub(crate) has_disk: bool,
     /// `None` unless the log carries the function libraries.
     pub(crate) scripts: Option<Arc<Scripts>>,
+}
+
+impl Shards {
+    /// The core that a key belongs to.
+    fn owner(&self, key: Key<'_>) -> usize {
+        core_of(key.placed_as(self.points.pinned), self.hash_seed, self.core_count as u32) as usize
+    }
+
+    /// Adds a `record` for this `core` to the last of the `steps`, or to a new one.
+    fn stage(&self, core: usize, record: &[u8], steps: &mut VecDeque<Step>) {
+        if record.len() > self.slice_bytes {
+            steps.push_back(Step::LimitSave(record.len()));
+        }
+        match steps.back_mut() {
+            Some(Step::Slices(slices)) if slices[core].len() + record.len() <= self.slice_bytes => {
+                slices[core].extend_from_slice(record);
+            }
+            _ => {
+                let mut slices = vec![Vec::new(); self.core_count];
+                slices[core].extend_from_slice(record);
+                steps.push_back(Step::Slices(slices));
+            }
+        }
+    }
 }
 
 /// What the shards hold of a group, in the terms of [`LogStatus`](crate::shared::LogStatus).
@@ -67,6 +91,9 @@ pub(crate) struct Applier {
     next: Option<Round>,
     /// The records of the next round.
     steps: VecDeque<Step>,
+    /// The strays that they leave, and whether they rename any key.
+    placement: Placement,
+    has_renames: bool,
     running: Option<Round>,
     /// The orders of the running round, until they are [sent](Self::send_orders).
     orders: Vec<(u32, Order)>,
@@ -90,6 +117,8 @@ enum Step {
     LimitSave(usize),
     /// The removal of all keys of one of several groups.
     Drop,
+    /// A key that leaves this core for its own.
+    Stray(KeyBuf, usize),
 }
 
 struct Round {
@@ -133,6 +162,8 @@ impl Applier {
             has_no_keys: false,
             next: None,
             steps: VecDeque::new(),
+            placement: Placement::default(),
+            has_renames: false,
             running: None,
             orders: Vec::new(),
             has_readers: false,
@@ -291,11 +322,7 @@ impl Applier {
             let record = record.map_err(|_| NotStored)?;
             match record {
                 JournalRecord::Key(key, state) if self.lacks_base(key, &state) => {}
-                JournalRecord::Key(key, _) => {
-                    let Shards { points, hash_seed, core_count, .. } = self.shards;
-                    let core = core_of(key.placed_as(points.pinned), hash_seed, core_count as u32);
-                    self.stage(core as usize, encoded);
-                }
+                JournalRecord::Key(key, state) => self.stage_key(key, &state, encoded)?,
                 JournalRecord::Flush(..) | JournalRecord::Clear => {
                     (0..self.shards.core_count).for_each(|core| self.stage(core, encoded));
                 }
@@ -307,6 +334,31 @@ impl Applier {
             self.state.apply(&record);
         }
         Ok(has_libraries)
+    }
+
+    #[inline]
+    fn stage_key(
+        &mut self,
+        key: Key<'_>,
+        state: &KeyState<'_>,
+        encoded: &[u8],
+    ) -> Result<(), NotStored> {
+        if let KeyState::Renamed(rename) = state {
+            // The copy of the awaited keys would not bring the target.
+            if self.awaited_keys.contains(&rename.source.into()) {
+                return Err(NotStored);
+            }
+            self.has_renames = true;
+        }
+        let Destination { core, former } =
+            self.placement.place(key, state, |key| self.shards.owner(key));
+        if let Some(former) = former {
+            let mut removal = Vec::new();
+            JournalRecord::Key(key, KeyState::Gone(None)).put(&mut removal);
+            self.stage(former, &removal);
+        }
+        self.stage(core, encoded);
+        Ok(())
     }
 
     /// Appends the records that remove all that the node has of the group.
@@ -341,21 +393,21 @@ impl Applier {
     }
 
     fn stage(&mut self, core: usize, record: &[u8]) {
-        if record.len() > self.shards.slice_bytes {
-            self.steps.push_back(Step::LimitSave(record.len()));
+        self.shards.stage(core, record, &mut self.steps);
+    }
+
+    /// Has the core that a stray belongs to apply its `records` next.
+    pub(crate) fn on_stray(&mut self, records: &[u8]) {
+        let mut steps = VecDeque::new();
+        for (record, encoded) in JournalRecords::new(records).with_encoding() {
+            let Ok(JournalRecord::Key(key, _)) = record else {
+                unreachable!("a core has copied it")
+            };
+            self.shards.stage(self.shards.owner(key), encoded, &mut steps);
         }
-        match self.steps.back_mut() {
-            Some(Step::Slices(slices))
-                if slices[core].len() + record.len() <= self.shards.slice_bytes =>
-            {
-                slices[core].extend_from_slice(record);
-            }
-            _ => {
-                let mut slices = vec![Vec::new(); self.shards.core_count];
-                slices[core].extend_from_slice(record);
-                self.steps.push_back(Step::Slices(slices));
-            }
-        }
+        self.on_applied(true);
+        let round = self.running.as_mut().expect("it has ordered them");
+        steps.into_iter().rev().for_each(|step| round.steps.push_front(step));
     }
 
     /// Records that a core has applied a slice.
@@ -380,7 +432,11 @@ impl Applier {
             if let Some(round) = self.running.take_if(|round| round.slices_left == 0) {
                 self.end_round(round, ledger, shared)?;
             }
-            let may_begin = if ledger.is_paused || self.has_readers {
+            // A snapshot begins its segment only after the round that it waits for.
+            let puts_off_renames = self.has_renames
+                && shared.rename_gate.awaits_snapshot()
+                && self.next.as_ref().is_some_and(|round| round.snapshots.is_empty());
+            let may_begin = if ledger.is_paused || self.has_readers || puts_off_renames {
                 self.is_applied()
             } else {
                 self.running.is_none()
@@ -403,6 +459,8 @@ impl Applier {
                 self.load_libraries();
             }
             round.steps = std::mem::take(&mut self.steps);
+            round.steps.extend(self.placement.take_strays().map(|(key, at)| Step::Stray(key, at)));
+            self.has_renames = false;
             let changing = round.steps.iter().filter(|step| !matches!(step, Step::LimitSave(_)));
             round.has_several_steps = changing.count() > 1;
             assert!(self.running.is_none(), "OneRound: the last round has ended");
@@ -432,6 +490,9 @@ impl Applier {
             }
             Some(Step::Drop) => {
                 self.orders.extend(cores.map(|core| (core, Order::Drop(self.keys.clone()))));
+            }
+            Some(Step::Stray(key, core)) => {
+                self.orders.push((core as u32, Order::TakeStray(group, key)));
             }
             None => {}
         }
@@ -482,6 +543,8 @@ impl Applier {
         self.has_no_keys = false;
         self.next = None;
         self.steps.clear();
+        self.placement = Placement::default();
+        self.has_renames = false;
         ledger.change_group(self.key(), |it| it.progress = it.progress.without_keys());
     }
 

@@ -6,7 +6,7 @@ use super::group_state::{HEADER_BYTES, put_header};
 use crate::shared::KEPT_BYTES;
 use ringlane_journal::{FlushCounts, JournalLayout, JournalRecord, JournalRecords, KeyState};
 use ringlane_types::ValueType;
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Databases, KeyBuf};
 use ringlane_types::time::Instant;
 
 /// A shorter entry is not searched for abandoned copies.
@@ -37,6 +37,8 @@ pub(crate) struct Batch {
     flushes: FlushCounts,
     layout: JournalLayout,
     library_edition: u64,
+    /// The sizes of the values that the records rename, by their last keys.
+    renamed: BTreeMap<KeyBuf, u32>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -65,6 +67,11 @@ impl Batch {
     /// The records of the next entry.
     pub(crate) fn whole_records(&self) -> &[u8] {
         &self.records[..self.whole.bytes]
+    }
+
+    /// The size of the values that a follower may have to move between its cores, to apply the records.
+    pub(crate) fn renamed_bytes(&self) -> usize {
+        self.renamed.values().map(|bytes| *bytes as usize).sum()
     }
 
     /// Whether replies wait for the next entry.
@@ -106,7 +113,11 @@ impl Batch {
     fn add_converted(&mut self, core: u32, bytes: &[u8]) {
         for (record, encoded) in JournalRecords::new(bytes).with_encoding() {
             match record.expect("a core has written it") {
-                JournalRecord::Key(key, _) => {
+                JournalRecord::Key(key, state) => {
+                    if let KeyState::Renamed(rename) = state {
+                        self.renamed.remove(&rename.source.into());
+                        self.renamed.insert(key.into(), rename.value_bytes);
+                    }
                     if !self.flushes.is_pending(core as usize, key.database) {
                         self.records.extend_from_slice(encoded);
                     }
@@ -176,6 +187,9 @@ impl Batch {
             entry.extend_from_slice(self.whole_records());
             self.records.drain(..bytes);
         }
+        if self.records.is_empty() {
+            self.renamed.clear();
+        }
         self.time = time;
         self.whole = Point { bytes: 0, turns: 0, time };
         self.turns.drain(..turns)
@@ -202,6 +216,9 @@ fn without_abandoned_copies(records: Vec<u8>) -> Vec<u8> {
     let (mut filling, mut abandoned) = (BTreeMap::<_, Vec<usize>>::new(), BTreeSet::new());
     for (number, record) in JournalRecords::new(&records).enumerate() {
         let Ok(JournalRecord::Key(key, state)) = record else { continue };
+        if let KeyState::Renamed(rename) = state {
+            filling.remove(&rename.source);
+        }
         if matches!(state, KeyState::Item(it, _) if !it.is_first && it.value_type != ValueType::String)
         {
             filling.entry(key).or_default().push(number);

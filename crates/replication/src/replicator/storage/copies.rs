@@ -17,7 +17,7 @@ use crate::cores::Cores;
 use crate::protocol::{PartOutcome, PartQuery};
 use crate::shared::{Order, PartReply, PartRequest, Selection, Subscriber};
 use ringlane_cluster_types::term::NodeId;
-use ringlane_journal::{JournalRecord, JournalRecords, KeyState};
+use ringlane_journal::{JournalRecord, JournalRecords, KeyState, RenameGuard};
 use ringlane_ring::KeySet;
 use ringlane_types::key::{Key, KeyBuf};
 
@@ -52,6 +52,7 @@ struct Transfer {
     /// While a key is partly sent, the records that follow its last part.
     after_key: Option<Vec<u8>>,
     part: Option<Part>,
+    _no_renames: Option<RenameGuard>,
 }
 
 /// A part in preparation.
@@ -125,6 +126,7 @@ impl Copies {
         let transfer = self.transfers.entry(subscriber).or_insert_with(|| Transfer {
             session,
             named: query.keys.map(distinct),
+            _no_renames: Some(cores.shared.rename_gate.close_for_copy()),
             ..Transfer::default()
         });
         if transfer.large_keys.is_empty() && cursor >> CORE_SHIFT == u64::from(cores.count()) {
