@@ -6,7 +6,7 @@
 //! inserting a block moves at most a few hundred others.
 //!
 //! Rejected alternative: a tree stored in the blocks themselves, whose upper levels would be read
-//! and moved like any other block. The separate index takes 2% of the memory and stays in the CPU
+//! and moved like any other block. The separate index takes 1% of the memory and stays in the CPU
 //! cache.
 
 use crate::memory::BlockId;
@@ -22,6 +22,7 @@ const GROUP_MAX: usize = 256;
 
 /// A block with some elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C, packed(4))]
 pub(crate) struct Block {
     pub(crate) id: BlockId,
     /// Number of elements.

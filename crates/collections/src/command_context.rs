@@ -22,7 +22,7 @@ const TOO_LONG: Refusal = limit_errors::LONG_VALUE;
 const NOT_POSITIVE: Refusal = "ERR value is out of range, must be positive";
 
 /// Capacity that the buffer for an element may retain.
-const ELEMENT_BYTES_KEPT: usize = 256;
+const ELEMENT_BYTES_KEPT: usize = 4 << 10;
 
 impl From<NoMemory> for Refusal {
     fn from(_: NoMemory) -> Self {
@@ -59,7 +59,7 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
         reply: DataWriter<'a>,
         progress: &'a mut SliceProgress,
     ) -> Self {
-        let (element, random) = (std::mem::take(&mut collection.element), context.random);
+        let element = memory.swap_buffer(Vec::new());
         collection.elements.is_replicated = context.is_replicated;
         let (arguments, reply_limit) = (call.arguments, call.reply_limit.0 as usize);
         Self {
@@ -74,16 +74,15 @@ impl<'a, 'b, M: Memory> CommandContext<'a, 'b, M> {
             element,
             progress,
             time_left: if context.pace == Pace::Whole { usize::MAX } else { SLICE_BYTES },
-            random,
+            random: context.random,
         }
     }
 
     /// Leaves the collection ready for the next command.
     pub(crate) fn end(mut self) {
-        // Each large collection retains this buffer, outside its shard's memory limit.
         self.element.clear();
         self.element.shrink_to(ELEMENT_BYTES_KEPT);
-        self.collection.element = self.element;
+        self.memory.swap_buffer(self.element);
         if !self.collection.is_packed() {
             self.collection.even = Vec::new();
         }

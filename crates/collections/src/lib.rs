@@ -76,8 +76,6 @@ pub struct Collection {
     /// The secondary index: a large sorted set's scores by member name, unless it has few members, or a large hash's expiring
     /// fields in deadline order.
     scores: Index,
-    /// Scratch buffer for the element being inserted.
-    element: Vec<u8>,
     /// Buffer for the [fixed-width](PackedForm::Even) packed form.
     even: Vec<u8>,
     /// The time of the last sweep. Fields that had expired by then may be gone from the blocks.
@@ -126,14 +124,12 @@ impl Collection {
     pub fn new(value_type: ValueType) -> Self {
         let elements = Sequence::new(layout_of(value_type));
         let scores = Index::new(index_layout_of(value_type));
-        let (element, even, swept) = Default::default();
         Self {
             value_type,
             elements,
             scores,
-            element,
-            even,
-            swept,
+            even: Vec::new(),
+            swept: Instant::default(),
             group_count: None,
             last_uses: None,
         }
@@ -170,10 +166,8 @@ impl Collection {
         Some(if is_even { &self.even } else { plain })
     }
 
-    /// Frees what a collection with blocks does not need.
-    pub fn drop_spare_parts(&mut self) {
-        self.even = Vec::new();
-        self.element = Vec::new();
+    /// Frees the secondary index, if this type has none. A collection with blocks keeps its type.
+    pub fn drop_unused_index(&mut self) {
         if !matches!(self.value_type, ValueType::Hash | ValueType::SortedSet) {
             self.scores = Index::NONE;
         }

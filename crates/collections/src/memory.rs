@@ -29,6 +29,10 @@ pub trait Memory {
     /// Prefetches bytes that are about to be searched. Each element's offset depends on the
     /// previous element, so a plain search would wait for one cache line after another.
     fn prefetch(&self, _bytes: &[u8]) {}
+    /// Exchanges the buffer in which all collections encode their elements.
+    fn swap_buffer(&mut self, _buffer: Vec<u8>) -> Vec<u8> {
+        Vec::new()
+    }
     /// Whether [`Memory::label`] is to be called.
     fn wants_labels(&self) -> bool {
         false

@@ -75,11 +75,11 @@ pub(crate) struct Sequence {
     /// Whether the packed form may be sent to another node.
     pub(crate) is_replicated: bool,
     /// No score is higher. Known once an element has been appended, so that scores which
-    /// keep growing, such as times, need no search.
-    score_max: Option<f64>,
+    /// keep growing, such as times, need no search. Until then it is infinite.
+    score_max: f64,
     /// No hash is higher, in an element or as the order of a block. Known once the highest has started a block, so
-    /// that elements which come in the order of their hashes need no search.
-    hash_max: Option<u64>,
+    /// that elements which come in the order of their hashes need no search. Until then it is the largest number.
+    hash_max: u64,
     /// Whether the blocks are known to hold only members that allow a [`text_search`].
     is_text: bool,
 }
@@ -139,8 +139,8 @@ impl Sequence {
             is_index: false,
             is_timed: false,
             is_replicated: true,
-            score_max: None,
-            hash_max: None,
+            score_max: f64::INFINITY,
+            hash_max: u64::MAX,
             is_text: false,
         }
     }
@@ -160,7 +160,7 @@ impl Sequence {
     #[inline]
     pub(crate) fn load_packed(&mut self, packed: &[u8]) {
         assert!(self.is_packed(), "blocks have an owner");
-        self.score_max = None;
+        self.score_max = f64::INFINITY;
         self.narrow.clear();
         match Even::of(packed) {
             Some(_) if self.layout == Layout::Ranked => {
@@ -233,8 +233,8 @@ impl Sequence {
 
     /// The blocks, for a change that adds no element.
     pub(crate) fn blocks_to_rearrange(&mut self) -> &mut Blocks {
-        self.score_max = None;
-        self.hash_max = None;
+        self.score_max = f64::INFINITY;
+        self.hash_max = u64::MAX;
         &mut self.blocks
     }
 
@@ -322,7 +322,7 @@ impl Sequence {
     /// The end as [`Sequence::locate`] returns it, if all scores are known to be lower than `score`.
     #[inline]
     pub(crate) fn end_below(&self, score: f64) -> Option<(usize, Cursor)> {
-        (self.score_max? < score).then(|| (self.count_at_end(true), self.end()))
+        (self.score_max < score).then(|| (self.count_at_end(true), self.end()))
     }
 
     /// Finds a boundary in the order, and returns the number of elements before it in its block,
@@ -634,9 +634,8 @@ impl Sequence {
     #[inline]
     fn record_score(&mut self, cursor: Cursor, element: &[u8]) {
         if self.layout == Layout::Ranked {
-            let others =
-                if cursor == self.end() { Some(f64::NEG_INFINITY) } else { self.score_max };
-            self.score_max = others.map(|others| others.max(score(element)));
+            let others = if cursor == self.end() { f64::NEG_INFINITY } else { self.score_max };
+            self.score_max = others.max(score(element));
         }
     }
 
@@ -664,7 +663,7 @@ impl Sequence {
         }
         let at = self.blocks.get(place).bytes as usize;
         self.splice_elements(Cursor { place, at }, 0, element, 1, memory);
-        self.hash_max = self.hash_max.map(|highest| highest.max(hash));
+        self.hash_max = self.hash_max.max(hash);
         self.label(place, memory);
         Ok(())
     }
@@ -737,7 +736,7 @@ impl Sequence {
         memory: &mut impl Memory,
     ) -> Result<(), NoMemory> {
         let Found { cursor, bytes } = *found;
-        self.score_max = None;
+        self.score_max = f64::INFINITY;
         if self.is_packed() {
             if element.len() <= bytes || self.stays_packed(element.len() - bytes) {
                 self.splice_packed(cursor.at..cursor.at + bytes, element);
@@ -821,7 +820,7 @@ impl Sequence {
     /// Whether `hash` is known to be higher than all in the blocks.
     #[inline]
     fn is_highest(&self, hash: u64) -> bool {
-        self.hash_max.is_some_and(|highest| highest < hash)
+        self.hash_max < hash
     }
 
     /// The size of a block for `bytes`. Only a short sequence has blocks below the normal size, since

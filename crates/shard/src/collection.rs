@@ -74,6 +74,8 @@ pub(super) struct Collections {
     commands: u64,
     /// Bytes of the blocks that a command has read.
     read_bytes: Cell<usize>,
+    /// The buffer for the element that is being written.
+    element: Cell<Vec<u8>>,
     /// Keys on which clients are blocked.
     awaited: HashSet<KeyHash>,
     /// The keys whose elements a blocked client is about to take.
@@ -470,7 +472,7 @@ impl Shard {
             return is_kept;
         }
         let bytes = collection.bytes();
-        collection.drop_spare_parts();
+        collection.drop_unused_index();
         let chain = Chain { spans: Vec::new(), collection: Some(collection) };
         let chain = self.items.add_chain(chain);
         match self.place_collection(request, head, value_type, Stored::Large(chain, bytes), now) {

@@ -39,7 +39,7 @@ impl Row {
 
     pub(super) fn insert(&mut self, at: usize, block: Block) {
         if self.len == self.slots.len() {
-            let capacity = (self.len + 1 + self.len / 4).min(GROUP_MAX + 1);
+            let capacity = (self.len + 1 + self.len / 8).min(GROUP_MAX + 1);
             self.slots = (0..capacity).map(|at| *self.get(at).unwrap_or(&block)).collect();
         }
         self.len += 1;

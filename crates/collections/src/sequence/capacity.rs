@@ -141,7 +141,7 @@ impl Sequence {
         if self.blocks.next(place).is_none() && elements.iter().all(|(hash, _)| *hash < new) {
             // Start a new block instead of splitting, so that growth in the order of the hashes moves nothing.
             self.start_block(place, false, new, BLOCK_BYTES.max(more), memory)?;
-            self.hash_max = Some(new);
+            self.hash_max = new;
             return Ok(());
         }
         if self.share_hashed((place, &elements), more, memory) {

@@ -22,6 +22,7 @@ pub(super) struct Chunks<'s> {
     pub(super) allocator: &'s mut Allocator,
     /// Bytes of the blocks that have been read.
     pub(super) read_bytes: &'s Cell<usize>,
+    pub(super) element: &'s Cell<Vec<u8>>,
     /// The collection's item; `ItemRef(0)` if none yet.
     pub(super) owner: ItemRef,
     pub(super) now: Instant,
@@ -36,6 +37,7 @@ macro_rules! chunks {
             keys: $crate::keyspace::keyspace!($shard),
             allocator: &mut $shard.allocator,
             read_bytes: &$shard.collections.read_bytes,
+            element: &$shard.collections.element,
             owner: $owner,
             now: $now,
             gathered: Default::default(),
@@ -203,6 +205,11 @@ impl Memory for Chunks<'_> {
         (0..bytes.len().min(2 << 10))
             .step_by(LINE_BYTES)
             .for_each(|at| prefetch_address(bytes.as_ptr().wrapping_add(at)));
+    }
+
+    #[inline]
+    fn swap_buffer(&mut self, buffer: Vec<u8>) -> Vec<u8> {
+        self.element.replace(buffer)
     }
 
     fn wants_labels(&self) -> bool {
