@@ -120,10 +120,8 @@ impl Engine {
     /// Whether a serial request with the client's database number must complete before its connection sends another one.
     #[inline]
     pub(super) fn must_complete_first(&self, request: &Request<'_>, order: Order) -> bool {
-        let subscriptions = self.transactions.subscriptions.as_ref();
-        let is_heard = || subscriptions.is_none_or(|it| it.may_hear_of(request.full_key()));
         self.transactions.is_held_by_journal()
-            || self.router.orders_events && order.changes() && is_heard()
+            || order.changes() && self.is_heard(request.full_key())
     }
 
     /// Prepares for sending the serial request `sequence` through the mesh.

@@ -73,7 +73,7 @@ impl<W, O: Outbox> Caller<'_, W, O> {
         let cores = engine.cores_of(asked, session.decoder.database());
         // A group takes no lock, and leaves busy threads to work in parallel.
         if engine.router.config().core_count > FEW_CORES
-            && engine.may_send_group(asked.command, &session.pipeline, *outbox)
+            && engine.may_send_group(asked, session, *outbox)
         {
             engine.borrow_cores(cores, false, *outbox);
             return false;
@@ -117,7 +117,7 @@ impl Engine {
             return None;
         } else if is_alone && self.executes_at_once(asked, database, outbox) {
             parts_at_once = parts;
-        } else if self.may_send_group(asked.command, &session.pipeline, outbox) {
+        } else if self.may_send_group(asked, session, outbox) {
             session.pipeline.begin_split(parts as u16, reply_bytes_max(context));
         } else {
             return None;
@@ -141,6 +141,14 @@ impl Engine {
             && self.awaited_keys().is_some_and(|awaited| {
                 asked.keys(database).any(|key| awaited.may_contain(self.router.hash(key)))
             })
+    }
+
+    /// Whether a subscriber may hear of a command.
+    #[inline]
+    fn is_heard_command(&self, asked: MultiKey<'_>, database: Database) -> bool {
+        self.router.orders_events
+            && asked.writes()
+            && asked.keys(database).any(|key| self.is_heard(key))
     }
 
     /// Whether MSET has a key that a small shard cannot store.
@@ -171,17 +179,20 @@ impl Engine {
         let is_free = |engine: &Engine| {
             let shard = &engine.storage.shard;
             !(engine.is_contended() || shard.has_promises())
-                && (cores == 1 || engine.allows_shortcut())
                 && (cores == 1 || !is_logged || engine.transactions.journal_admits())
                 && (asked.command != RespCommand::MSet
                     || shard.can_store(asked.count as usize, SPLIT_BYTES))
         };
-        if !self.storage.shard.may_pin() || !is_free(self) {
+        if !self.storage.shard.may_pin()
+            || !is_free(self)
+            || cores > 1 && self.is_heard_command(asked, database)
+        {
             return false;
         }
         let mut has_long_values = false;
         for core in self.cores_of(asked, database).filter(|core| *core != here) {
-            let Some(neighbour) = outbox.neighbour(core, is_logged).filter(|it| is_free(it)) else {
+            let Some(neighbour) = self.neighbour(core, is_logged, outbox).filter(|it| is_free(it))
+            else {
                 return false;
             };
             has_long_values |= neighbour.storage.shard.has_chunks_above(COPIED_BYTES_MAX);
@@ -200,20 +211,22 @@ impl Engine {
     /// Whether all requests of a command can leave in this turn, and no shard can refuse only some.
     pub(crate) fn may_send_group(
         &self,
-        command: RespCommand,
-        pipeline: &Pipeline,
+        asked: MultiKey<'_>,
+        session: &Session,
         outbox: &impl Outbox,
     ) -> bool {
+        let (command, pipeline) = (asked.command, &session.pipeline);
         let (here, shard) = (&self.transactions, &self.storage.shard);
         let is_on_this_thread =
             |core: u32| core == self.router.core() || outbox.neighbour_shard(core).is_some();
-        let writes = command.spec().command.access > Access::Read;
+        let writes = asked.writes();
         // A log can begin to refuse writes, and a crash can stop the shards at different tickets.
         let could_be_torn = shard.has_journal() || shard.is_persistent();
         here.tickets.are_followed()
             && self.backing.is_none()
             && !(here.locks.are_all_taken() || here.is_held_by_journal())
-            && !(writes && (could_be_torn || self.router.orders_events))
+            && !(writes && could_be_torn)
+            && !self.is_heard_command(asked, session.decoder.database())
             && (command != RespCommand::MSet || shard.evicts_any_key())
             && !pipeline.conflicts(Order::of_group(writes))
             // On a single thread it is cheaper to wait, and then to execute at once.

@@ -2,7 +2,7 @@
 //! same thread, or one that is borrowed from an idle thread. So a lightly loaded node costs what one core costs.
 //!
 //! This is only a shortcut. A request takes the mesh whenever the neighbour's other state could
-//! matter: locks, earlier tickets, loading, watchers, change notifications, a cluster, or a reply
+//! matter: locks, earlier tickets, loading, watchers, client tracking, a subscriber who hears of the write, a cluster, or a reply
 //! that has to wait for memory.
 
 use arrayvec::ArrayVec;
@@ -29,8 +29,44 @@ impl Engine {
         self.storage.cluster.is_none()
             && self.storage.hooks.is_idle()
             && self.admission.loading() == LoadingState::Full
-            && !self.storage.shard.is_followed()
+            && !(self.storage.shard.is_followed() && self.may_be_tracked())
             && self.pubsub.trackers() == 0
+    }
+
+    /// Whether any core may have clients that track keys.
+    #[cold]
+    fn may_be_tracked(&self) -> bool {
+        self.transactions.subscriptions.as_ref().is_none_or(|it| it.want_changes(false))
+    }
+
+    /// Whether a subscriber may hear of a command on `key`, which has the client's database number. Only
+    /// the mesh and transactions keep the notifications of several cores in order.
+    #[inline]
+    pub(crate) fn is_heard(&self, key: Key<'_>) -> bool {
+        self.router.orders_events
+            && self.transactions.subscriptions.as_ref().is_none_or(|it| it.may_hear_of(key))
+    }
+
+    /// Whether a subscriber may hear of a request that has the shard's database number.
+    #[inline]
+    pub(crate) fn is_heard_write(&self, request: &Request<'_>) -> bool {
+        self.router.orders_events && request.operation.may_change() && {
+            let database = self.router.databases().shown(request.hash.database());
+            self.is_heard(Key { database, bytes: request.key })
+        }
+    }
+
+    /// The engine of another core, if this thread has it and may execute on it directly.
+    #[inline]
+    pub(crate) fn neighbour<'o>(
+        &self,
+        core: u32,
+        writes: bool,
+        outbox: &'o mut impl Outbox,
+    ) -> Option<&'o mut Engine> {
+        // A read can find that a key has expired, which its core has to announce.
+        let neighbour = outbox.neighbour(core, writes || self.storage.shard.is_followed())?;
+        (neighbour.allows_shortcut() && self.allows_shortcut()).then_some(neighbour)
     }
 
     /// Borrows these cores, up to the first that is in use or, unless it `is_urgent`, whose thread is not idle.
@@ -107,10 +143,13 @@ impl Engine {
         was_free: bool,
         outbox: &'o mut impl Outbox,
     ) -> Option<&'o mut Engine> {
-        let neighbour = outbox.neighbour(owner, request.operation.may_change())?;
+        if self.is_heard_write(request) && !was_free {
+            return None;
+        }
+        let neighbour = self.neighbour(owner, request.operation.may_change(), outbox)?;
         let is_free =
             was_free || !neighbour.is_contended() && !neighbour.yields_to_blocked(request);
-        (is_free && neighbour.allows_shortcut() && self.allows_shortcut()).then_some(neighbour)
+        is_free.then_some(neighbour)
     }
 
     /// Executes a request on a free `neighbour`, unless its reply is too long. Returns the work of its shard. The

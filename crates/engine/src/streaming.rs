@@ -366,9 +366,8 @@ impl Engine {
         let is_own = value.owner == self.router.core();
         let shard = if is_own {
             &mut self.storage.shard
-        } else if let Some(owner) = outbox.neighbour(value.owner, true)
-            && owner.allows_shortcut()
-            && self.allows_shortcut()
+        } else if let Some(owner) = self.neighbour(value.owner, true, outbox)
+            && !self.is_heard_write(&request)
             && owner.storage.shard.may_stage_for_other_core(value.value_bytes)
         {
             &mut owner.storage.shard

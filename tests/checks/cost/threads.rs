@@ -6,6 +6,8 @@
 //!
 //! A further check has busy threads that lend their shards. There the cost may not depend on the length of a pipeline.
 
+use std::time::Duration;
+
 use ringlane_harness::{has_tool, require};
 use ringlane_simulation::{Connection, Shape, Simulation};
 use ringlane_types::key::Key;
@@ -182,4 +184,42 @@ fn instructions() {
     }
     require!(has_tool("valgrind"), "valgrind");
     callgrind::run_test("cost::threads::instructions");
+}
+
+#[test]
+fn a_subscriber_who_hears_nothing_causes_no_messages_but_gets_what_has_expired() {
+    let shape = Shape { lending_chance: 1.0, ..Shape::new(1, 3) };
+    let simulation = &mut Simulation::form(1, shape, None).unwrap();
+    let engine = simulation.node(0).core_mut(0).engine();
+    let [one, other] = [0, 2].map(|core| {
+        let mut keys = (0..).map(|number| format!("key{number}"));
+        keys.find(|key| engine.core_of(Key::from(key.as_bytes())) == core).unwrap()
+    });
+    let [mut subscriber, mut client] =
+        [0, 1].map(|it| Connection::open(simulation, 0, it).unwrap());
+    let mut call = |commands: &str, simulation: &mut Simulation| {
+        let commands = commands.replace("ONE", &one).replace("OTHER", &other);
+        client.call(simulation, &Vec::from_iter(commands.split("; ").map(words))).unwrap()
+    };
+    call("CONFIG SET notify-keyspace-events KEA", simulation);
+    for channel in ["__keyspace@0__:settings", "__keyevent@0__:expired"] {
+        subscriber.call(simulation, &[vec!["SUBSCRIBE", channel]]).unwrap();
+    }
+    let batches = |simulation: &mut Simulation| simulation.node(0).core_mut(1).batches_sent();
+    for commands in [
+        "MSET ONE 1 OTHER 2",
+        "MULTI; INCR ONE; INCR OTHER; EXEC",
+        "EVAL redis.call('incr',KEYS[1]);redis.call('incr',KEYS[2]) 2 ONE OTHER",
+        "DEL ONE OTHER; RPUSH ONE x; LMOVE ONE OTHER LEFT LEFT",
+    ] {
+        let before = batches(simulation);
+        (0..20).for_each(|_| _ = call(commands, simulation));
+        // A heartbeat sends some too.
+        assert!(batches(simulation) - before < 5, "{commands}: {}", batches(simulation) - before);
+    }
+    call("SET OTHER 1 PX 1", simulation);
+    simulation.net.advance(Duration::from_millis(2));
+    call("MGET ONE OTHER", simulation);
+    simulation.pass(Duration::from_millis(5));
+    assert_eq!(subscriber.receive(simulation).map(|it| it.len()), Some(1));
 }

@@ -30,6 +30,9 @@ use ringlane_io::{CoreSet, IoRequest, Offer};
 use ringlane_shard::Shard;
 use ringlane_types::time::Instant;
 
+/// A core that has this many changes to announce is left to its owner, before its change feed overflows.
+const CHANGES_MAX: usize = 1024;
+
 /// A thread's loans.
 pub(super) struct Borrower {
     node: Arc<SharedNode>,
@@ -60,6 +63,7 @@ impl Borrowed {
         let LentCore { engine, .. } = &self.core;
         self.has_left_work
             || engine.shard().fill_count() != self.fill_count
+            || engine.shard().changes_recorded() > 0
             || engine.shard().has_removed_streams()
             || engine.shard().touched_bytes() != self.touched_bytes
             || !engine.pubsub().is_idle()
@@ -115,7 +119,8 @@ impl Borrower {
     fn prepare(&self, core: &mut LentCore, now: Instant) -> bool {
         let node = &*self.node;
         let is_current = core.now <= now && core.settings_news == node.settings_news();
-        if !is_current || node.is_stopping() {
+        if !is_current || node.is_stopping() || core.engine.shard().changes_recorded() > CHANGES_MAX
+        {
             return false;
         }
         if let Some(log) = &node.replication {

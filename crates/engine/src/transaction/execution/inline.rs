@@ -70,6 +70,9 @@ pub(super) struct InlineKeys<'k, O> {
     pub(super) budget: Budget,
     /// The declared keys of a script, as long as it uses no others and could go on with just their locks.
     pub(super) declared: Option<&'k [KeyHash]>,
+    /// A script halts before a write on several cores or a message, whose order a subscriber could notice.
+    pub(super) orders_writes: bool,
+    pub(super) orders_messages: bool,
 }
 
 impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
@@ -102,6 +105,9 @@ impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
         self.declared.take_if(|declared| !declared.contains(&asked.request.hash));
         let asked =
             &ProgramRequest { request: self.engine.router.mapped(&asked.request), ..*asked };
+        if self.orders_writes && self.engine.is_heard_write(&asked.request) {
+            return Err(Halt::Turn);
+        }
         let overdraft = self.cores.iter().find_map(|(_, undo)| undo.overdraft);
         let undo = &mut self.cores[place].1;
         undo.overdraft = overdraft;
@@ -130,7 +136,7 @@ impl<O: Outbox> Keyspace for InlineKeys<'_, O> {
             false => self.outbox.neighbour(visit.core, false).ok_or(Halt::Core(visit.core))?,
         };
         // Only a transaction can wait for the messages that precede a script's own.
-        if engine.router.message_order.has_pending() {
+        if self.orders_messages || engine.router.message_order.has_pending() {
             return Err(Halt::Core(visit.core));
         }
         let client = self.client;
@@ -189,7 +195,7 @@ impl Engine {
         if core == self.router.core() {
             return Some(self);
         }
-        outbox.neighbour(core, writes).filter(|it| it.allows_shortcut() && self.allows_shortcut())
+        self.neighbour(core, writes, outbox)
     }
 }
 
@@ -198,6 +204,11 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
     #[inline]
     pub(super) fn core(&mut self, core: u32) -> &mut Engine {
         self.engine.or_neighbour(core, self.outbox)
+    }
+
+    /// Whether the program has no other core than this one, so that its notifications need no order.
+    pub(super) fn stays_here(&self) -> bool {
+        self.cores.iter().all(|(core, _)| *core == self.engine.router.core())
     }
 
     /// Calls `work` with the engine of each of the program's cores, in descending order, and what it has changed there.
@@ -216,6 +227,8 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
             client: self.outbox.requester(0),
             budget: Budget::new(requests),
             declared: None,
+            orders_writes: false,
+            orders_messages: false,
             engine: self.engine,
             outbox: self.outbox,
             cores: &mut self.cores,
@@ -360,6 +373,11 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
             },
         )?;
         require(!placed.is_empty())?;
+        require(
+            !self.engine.router.orders_events
+                || self.stays_here()
+                || !keys().any(|key| self.engine.is_heard(key)),
+        )?;
         self.gather(&[], true)?;
         self.prefetch(placed.iter().map(|key| (key.core, key.hash)));
         require(!may_block || self.finds_elements(call))?;

@@ -216,11 +216,14 @@ impl<'s, W: BoundedOutput, O: Outbox> Caller<'s, W, O> {
         for watched in watched {
             self.add_core(self.engine.router.owner(&request_of(watched)))?;
         }
+        let is_heard = |asked: &ParsedRequest<'_>| self.engine.is_heard_write(&asked.request);
+        let orders_events = self.engine.router.orders_events;
+        require(!orders_events || self.stays_here() || !queue.requests.iter().any(is_heard))?;
         if queue.messages.is_empty() {
             return self.gather(&[], true);
         }
         // Only a transaction can wait for the notifications or messages that precede its own.
-        require(!self.engine.router.orders_events)?;
+        require(!orders_events)?;
         self.add_core(self.engine.router.core_of(MESSAGES_KEY))?;
         let here = self.engine.router.core();
         let mut others = (0..self.engine.router.config().core_count).filter(|core| *core != here);

@@ -55,8 +55,7 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
         // The other subcommands are queued. They need an interpreter, of which few may be in
         // use, or wait for the disk or for other nodes.
         require(call.command.runs_script())?;
-        // Only a transaction delivers a script's messages after its keyspace notifications.
-        require(self.engine.storage.cluster.is_none() && !self.engine.router.orders_events)?;
+        require(self.engine.storage.cluster.is_none())?;
         if call.cores != 0 && core_count <= u64::BITS {
             let mut locked = (0..core_count).filter(|core| call.cores >> core & 1 == 1);
             locked.try_for_each(|core| self.add_core(core))?;
@@ -120,7 +119,11 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
         self.begin_inline();
         let mut executor = std::mem::take(&mut self.engine.inline_executor);
         executor.reset(call.database);
+        let orders_events = self.engine.router.orders_events;
+        let orders_writes = orders_events && !self.stays_here();
         let mut keyspace = self.keyspace(INLINE_REQUESTS, reply_bytes_max(self.context));
+        keyspace.orders_writes = orders_writes;
+        keyspace.orders_messages = orders_events;
         keyspace.declared = is_on_keys.then_some(&hashes);
         let script = InlineScript { host, runner: &mut runner };
         let (has_finished, spent) = keyspace.run(script, &mut executor);
