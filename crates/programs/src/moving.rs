@@ -65,8 +65,9 @@ pub fn is_move(kind: ProgramKind) -> bool {
 #[inline]
 pub fn move_now(call: ProgramCall<'_>, keys: &mut impl MoveKeys, reply: &mut Vec<u8>) -> bool {
     let Ok(mut due) = Due::first(call) else { return false };
+    let operands = Operands::of(due, call.arguments);
     loop {
-        match due.step(call.arguments, keys, reply) {
+        match due.step(&operands, keys, reply) {
             Some(Due::Done) => return true,
             Some(next) => due = next,
             None => return false,
@@ -99,6 +100,27 @@ enum Due {
     /// The other commands.
     FirstPop(FirstPop),
     Done,
+}
+
+/// The arguments of a command that have been checked.
+#[derive(Default)]
+struct Operands<'a> {
+    source: &'a [u8],
+    target: &'a [u8],
+    /// The member of SMOVE, or all arguments of a command that only pops.
+    rest: Arguments<'a>,
+}
+
+impl<'a> Operands<'a> {
+    #[inline]
+    fn of(due: Due, mut arguments: Arguments<'a>) -> Self {
+        if let Due::FirstPop(_) = due {
+            return Self { rest: arguments, ..Self::default() };
+        }
+        let source = arguments.next().unwrap_or_default();
+        let target = arguments.next().unwrap_or_default();
+        Self { source, target, rest: arguments }
+    }
 }
 
 /// Pops from the first key that has an element.
@@ -151,24 +173,18 @@ impl Due {
     #[inline]
     fn step(
         self,
-        mut arguments: Arguments<'_>,
+        &Operands { source, target, rest }: &Operands<'_>,
         keys: &mut impl MoveKeys,
         reply: &mut Vec<u8>,
     ) -> Option<Self> {
         use {KeyCommand::*, MoveRole::*};
         if let Self::FirstPop(first_pop) = self {
-            return first_pop.step(arguments, keys, reply);
+            return first_pop.step(rest, keys, reply);
         }
-        let source = arguments.next()?;
-        let target = arguments.next()?;
         let request =
             |key, function, arguments, role| MoveRequest { key, function, arguments, role };
         let none = Arguments::default();
-        let mut member = arguments;
-        if !member.0.is_empty() {
-            member.next();
-        }
-        let member = Arguments(&arguments.0[..arguments.0.len() - member.0.len()]);
+        let member = rest;
         if let Self::ReadEnd { push, pop } = self
             && keys.peek(source, pop == LPop, reply).is_some()
         {
@@ -294,7 +310,8 @@ impl Move {
 impl Work for Move {
     fn step(&mut self, requester: &mut Requester) -> Step {
         let mut keys = RequestedKeys { requester, stop: MALFORMED };
-        let next = self.due.step(Arguments(&self.arguments), &mut keys, &mut self.reply);
+        let operands = Operands::of(self.due, Arguments(&self.arguments));
+        let next = self.due.step(&operands, &mut keys, &mut self.reply);
         self.due = next.ok_or(keys.stop)?;
         match self.due {
             Due::Done => Err(Stop::Reply(std::mem::take(&mut self.reply))),
