@@ -192,6 +192,7 @@ impl Worker {
                 edge.acceptors.resume(&mut self.net, now);
             }
             edge.prefaulter.trim(engine.shard_mut().untouched_mut(), now);
+            edge.prefaulter.collapse_filled(|range| engine.shard().is_filled(range));
             shared_requests += engine.traffic().forwarded + engine.traffic().served;
         }
         if self.group.member_count() == self.edges.len() {

@@ -132,6 +132,11 @@ impl Index {
         overflow.or_else(|| if self.segments.len() > 1 { self.segments.pop() } else { None })
     }
 
+    /// Whether the page at this offset is one that the index is still growing into.
+    pub fn is_filling(&self, page: usize) -> bool {
+        self.segments.last() == Some(&page) || self.overflow_pages.last() == Some(&page)
+    }
+
     /// The number of entries.
     pub fn len(&self) -> u64 {
         self.items

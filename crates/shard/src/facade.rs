@@ -268,6 +268,11 @@ impl Shard {
         self.items.allowed_bytes()
     }
 
+    /// Whether all of this range of the memory has been used, so that a huge page there wastes nothing.
+    pub fn is_filled(&self, range: Range<usize>) -> bool {
+        self.items.is_filled(range)
+    }
+
     /// Whether [`Shard::take_surplus`] has memory.
     #[inline]
     pub fn has_surplus(&self) -> bool {

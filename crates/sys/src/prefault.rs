@@ -30,8 +30,6 @@ use ringlane_types::time::Instant;
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// The huge pages' worth of memory that begins as small pages.
 const SMALL_RANGES: usize = u32::BITS as usize;
-/// Such a range becomes a huge page when no more than this fraction of it is untouched.
-const UNTOUCHED_DIVISOR: usize = 64;
 /// Minimum of memory kept ready beyond what the shard has used.
 const READY_BYTES: usize = 1 << 20;
 /// A shard that has not grown for this long is assumed to have stopped growing.
@@ -258,7 +256,6 @@ impl Prefaulter {
         let (start, end) = (start.addr(), end.addr());
         assert!(self.start <= start && end == self.end, "the end of another memory");
         self.record_used(start - self.start, now);
-        self.collapse_filled();
         if self.used > start - self.start || now.since(self.grown_at) < GROWTH_TIMEOUT {
             return;
         }
@@ -271,17 +268,18 @@ impl Prefaulter {
         }
     }
 
-    /// Has each range of small pages that has filled up become a huge page.
-    fn collapse_filled(&mut self) {
+    /// Has each range of small pages become a huge page once it `is_filled`, which gets its offsets. Call it periodically.
+    pub fn collapse_filled(&mut self, is_filled: impl Fn(Range<usize>) -> bool) {
         let first = self.start.next_multiple_of(HUGE_PAGE_BYTES);
-        let resident = resident_pages(&(first..self.small_end.min(self.start + self.used)));
+        let count =
+            self.small_end.min(self.start + self.used).saturating_sub(first) / HUGE_PAGE_BYTES;
         let before = std::mem::take(&mut self.filled);
-        for (number, pages) in resident.chunks_exact(HUGE_PAGE_BYTES / page_bytes()).enumerate() {
-            let untouched = pages.iter().filter(|page| **page & 1 == 0).count();
-            let bit = u32::from(untouched <= pages.len() / UNTOUCHED_DIVISOR) << number;
+        for number in 0..count {
+            let start = first + number * HUGE_PAGE_BYTES;
+            let offset = start - self.start;
+            let bit = u32::from(is_filled(offset..offset + HUGE_PAGE_BYTES)) << number;
             self.filled |= bit;
             if bit & !before != 0 {
-                let start = first + number * HUGE_PAGE_BYTES;
                 let request = PrefaultRequest::Collapse(start..start + HUGE_PAGE_BYTES);
                 let _ = self.prefault_sender.send(request);
             }
@@ -313,17 +311,6 @@ fn populate(range: &Range<usize>) {
     // SAFETY: populating changes no contents, whatever is mapped there by now. An error of the
     // kernel changes nothing.
     unsafe { libc::madvise(start, bytes, libc::MADV_POPULATE_WRITE) };
-}
-
-/// A byte for each whole page of a range that begins with one. Its lowest bit is set if the page is resident.
-fn resident_pages(range: &Range<usize>) -> Vec<u8> {
-    let mut pages = vec![0; range.len() / page_bytes()];
-    if !pages.is_empty() {
-        let start = std::ptr::without_provenance_mut(range.start);
-        // SAFETY: the call writes at most one byte for each page, and reads none of them.
-        unsafe { libc::mincore(start, pages.len() * page_bytes(), pages.as_mut_ptr()) };
-    }
-    pages
 }
 
 /// Collapses a range into one huge page. For a tmpfs file, `MADV_HUGEPAGE` alone does not, unless the
@@ -375,8 +362,15 @@ mod tests {
 
     /// How many pages of `memory` the kernel has given this process.
     fn resident(memory: &[u8]) -> usize {
-        let Range { start, end } = memory.as_ptr_range();
-        let pages = resident_pages(&(start.addr().next_multiple_of(page_bytes())..end.addr()));
+        let start = memory.as_ptr().addr().next_multiple_of(page_bytes());
+        let count = (memory.as_ptr().addr() + memory.len() - start) / page_bytes();
+        let mut pages = vec![0u8; count];
+        // SAFETY: the call writes one byte for each page of a range that `memory` holds.
+        let outcome = unsafe {
+            let start = std::ptr::without_provenance_mut(start);
+            libc::mincore(start, count * page_bytes(), pages.as_mut_ptr())
+        };
+        assert_eq!(outcome, 0);
         pages.iter().filter(|page| **page & 1 == 1).count()
     }
 
@@ -441,25 +435,25 @@ mod tests {
     fn the_first_memory_is_not_prefaulted_and_becomes_huge_where_it_has_filled_up() {
         const MIB: usize = 1 << 20;
         let mut memory = vec![0u8; 80 * MIB];
-        // SAFETY: the call takes no pointer. Without it, some hosts would fill the ranges by themselves.
-        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
         let (prefault_sender, requests) = mpsc::channel();
         let mut prefaulter = Prefaulter::new(Memory::from_mut(&mut memory), prefault_sender);
         prefaulter.begin_with_small_pages();
         assert!(prefaulter.ready_bytes() >= 64 * MIB);
         let skip = memory.as_ptr().align_offset(HUGE_PAGE_BYTES);
         let first = memory[skip..].as_ptr().addr();
-        let mut collapsed = |touched: Range<usize>| {
-            memory[skip..][touched].fill(7);
-            prefaulter.trim(&mut memory[skip + 6 * MIB..], Instant::default());
+        prefaulter.record_used(skip + 6 * MIB, Instant::default());
+        let mut collapsed = |filled: Range<usize>| {
+            prefaulter.collapse_filled(|it| {
+                filled.start + skip <= it.start && it.end <= filled.end + skip
+            });
             Vec::from_iter(requests.try_iter().map(|request| match request {
                 PrefaultRequest::Collapse(range) => (range.start - first) / MIB,
                 other => panic!("{other:?}"),
             }))
         };
         assert_eq!(collapsed(MIB..5 * MIB), [2]);
-        assert_eq!(collapsed(0..MIB), [0]);
-        assert!(collapsed(0..MIB).is_empty());
+        assert_eq!(collapsed(0..5 * MIB), [0]);
+        assert!(collapsed(0..5 * MIB).is_empty());
         prefaulter.record_used(70 * MIB, Instant::default());
         let Ok(PrefaultRequest::Touch { range, .. }) = requests.try_recv() else { panic!() };
         assert_eq!(range.start, first + 64 * MIB);

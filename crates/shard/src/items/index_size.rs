@@ -1,5 +1,9 @@
 //! Grows and shrinks the hash index, a few buckets at a time, within the pages of the slab.
 
+use std::ops::Range;
+
+use ringlane_memory::slab::CLASS_INDEX;
+
 use super::Items;
 use ringlane_memory::item::{self, Head};
 use ringlane_memory::prefetch::prefetch;
@@ -85,6 +89,19 @@ impl Items {
         let Some(page) = self.slab.assign_to_index() else { return false };
         self.index.add_overflow_page(self.slab.memory_mut(), page);
         true
+    }
+
+    /// Whether all pages that overlap this range of the memory have been used to their end.
+    pub(crate) fn is_filled(&self, range: Range<usize>) -> bool {
+        let is_filled = |page: u32| match self.slab.page_class(page) {
+            CLASS_INDEX => !self.index.is_filling(self.slab.page_start(page)),
+            class => (self.slab.classes.get(usize::from(class)))
+                .is_some_and(|class| self.slab.page(page).fresh == class.chunks_per_page),
+        };
+        let page_at =
+            |at: usize| at.saturating_sub(self.slab.page_start(0)) / self.slab.page_bytes();
+        range.end <= self.slab.touched_bytes()
+            && (page_at(range.start)..=page_at(range.end - 1)).all(|page| is_filled(page as u32))
     }
 
     pub(crate) fn index_needs_page(&self) -> bool {
