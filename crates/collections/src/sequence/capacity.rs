@@ -64,7 +64,8 @@ impl Sequence {
         let full = (END_BLOCK_ELEMENTS * more).clamp(BLOCK_BYTES, WIDE_BLOCK_BYTES_MAX);
         let coming = further.take(full / more).map(|string| stored_bytes(string.len()) + 1).sum();
         let spare = (self.bytes() / END_SPARE_DIVISOR).max(coming);
-        let capacity = |bytes: usize| (bytes + spare).min(full).max(bytes);
+        // The rest of a block is of no use unless it holds a further element, probably one of this size.
+        let capacity = |bytes: usize| bytes + spare.min(full.saturating_sub(bytes)) / more * more;
         if used > 0 && used + more > full {
             return self.start_block(cursor.place, cursor.at == 0, 0, capacity(more), memory);
         }

@@ -65,6 +65,13 @@ fn a_list_of_longer_elements_wastes_little_at_either_end_and_a_stack_keeps_its_b
     }
 }
 
+#[test]
+fn a_block_of_a_list_has_no_space_for_half_a_long_element() {
+    let mut list = Bench::new(ValueType::List);
+    (0..1000).for_each(|it| _ = list.ask(RPush, &format!("{it:03000}")));
+    assert!(list.memory.used() < 1000 * 3020, "{}", list.memory.used());
+}
+
 fn event(number: usize) -> String {
     format!("user u{number:03} item {number} count {} state ok", number % 60)
 }
