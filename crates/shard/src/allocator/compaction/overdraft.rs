@@ -13,6 +13,8 @@ use ringlane_types::{GrowthLimit, MemoryPressure};
 const HEADROOM_DIVISOR: u32 = 32;
 /// Minimum headroom, if the shard can afford it: partly used pages vary by more than that share.
 const HEADROOM_PAGES_MIN: u32 = 8;
+/// A transaction's part of that. A collection that grows begins a page in each slab class that it passes.
+const TRANSACTION_PAGES_MIN: u32 = 6;
 /// Every limit on growth allows this much, so that a short write can begin a page.
 const GROWTH_PAGES_MIN: u64 = 2;
 
@@ -150,7 +152,7 @@ impl Allocator {
         let limit = items.slab().nominal_pages();
         let extra = match overdraft {
             Overdraft::None => 0,
-            Overdraft::Transaction => (limit / 64).max(HEADROOM_PAGES_MIN / 2).min(limit / 16),
+            Overdraft::Transaction => (limit / 64).max(TRANSACTION_PAGES_MIN).min(limit / 16),
             Overdraft::Replica => limit / 8,
             Overdraft::Restore => limit / 4,
         };
