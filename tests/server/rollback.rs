@@ -65,13 +65,13 @@ fn a_long_list_is_returned_before_it_is_deleted() {
 
 #[test]
 fn a_refused_command_neither_evicts_nor_changes_its_own_keys() {
-    // With a log, RENAME copies its value.
-    let directory = scratch_dir("refused-rename");
+    let directory = scratch_dir("refused-copy");
     let server = start(&["-m", "18", "--log-dir", directory.to_str().expect("UTF-8")]);
     let client = &mut server.connect();
     push(client, "{feed}new", 10_000);
-    assert!(run(client, "RENAME {feed}new {feed}live").starts_with("-OOM"));
+    assert!(run(client, "COPY {feed}new {feed}live").starts_with("-OOM"));
     assert_eq!(exec(client, "LLEN {feed}new; EXISTS {feed}live"), ":10000 :0");
+    assert_eq!(run(client, "RENAME {feed}new {feed}live"), "+OK", "it needs no copy");
     let server = start(&["-m", "18"]);
     let client = &mut server.connect();
     for (add, size) in [("HSET", "HLEN"), ("SADD", "SCARD")] {

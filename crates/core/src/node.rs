@@ -62,9 +62,6 @@ pub use ringlane_shared::{
 };
 pub(crate) use ringlane_shared::{published_stats, watchers};
 
-/// The size from which a renamed value stays out of the log.
-const RENAMED_BYTES_MIN: usize = 32 << 10;
-
 /// A node's shared state.
 pub struct SharedNode {
     /// The settings at the start. Those that can change are read from [`SharedNode::settings`].
@@ -552,7 +549,7 @@ impl SharedNode {
         if let Some(log) = &self.replication
             && view.link_version == Some(link::STORE_VERSION)
         {
-            log.rename_gate.open(RENAMED_BYTES_MIN.min(log.limits.slice_bytes));
+            log.allow_renames();
         }
         *self.slot_map.lock().expect("a panic ends the process") = slot_map;
         *self.members.lock().expect("a panic ends the process") = Some(Arc::new(view));
@@ -811,7 +808,7 @@ fn journal(config: &Config, replicated_log: Option<LogLimits>) -> Option<Arc<Sha
     let bytes_max = replicated_log.map_or(JOURNAL_BYTES_MAX, |it| it.journal_bytes_max);
     let journal = SharedJournal::new(config.journal.as_ref()?, config.core_count(), bytes_max);
     if config.cluster.is_none() {
-        journal.rename_gate.open(RENAMED_BYTES_MIN);
+        journal.rename_gate.open(RenameGate::BYTES_MIN);
     }
     Some(Arc::new(journal))
 }

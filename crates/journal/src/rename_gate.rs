@@ -57,7 +57,10 @@ impl Default for RenameGate {
 }
 
 impl RenameGate {
-    /// Admits values from this size on. A shorter one costs less to log than to move between a reader's cores.
+    /// A shorter value costs less to log than to move between a reader's cores.
+    pub const BYTES_MIN: usize = 32 << 10;
+
+    /// Admits values from this size on.
     pub fn open(&self, bytes_min: usize) {
         self.bytes_min.store(bytes_min, SeqCst);
     }

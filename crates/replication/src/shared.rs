@@ -533,6 +533,11 @@ impl SharedReplication {
         }
     }
 
+    /// Lets a store's cores log renames, once all nodes know them.
+    pub fn allow_renames(&self) {
+        self.rename_gate.open(RenameGate::BYTES_MIN.min(self.limits.slice_bytes));
+    }
+
     /// Whether the log copies the keys. A node with several groups begins with coordinators, unless its data is of the log.
     #[inline]
     pub fn is_running(&self) -> bool {

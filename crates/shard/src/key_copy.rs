@@ -19,6 +19,33 @@ pub struct KeyCopy {
     export: u64,
 }
 
+/// Takes a [stray](ringlane_journal::Placement) out of a follower's shard, over several calls.
+#[derive(Debug, Default)]
+pub struct StrayReader {
+    rest: Option<KeyCopy>,
+    records: Vec<u8>,
+}
+
+impl StrayReader {
+    /// Reads about `bytes` more of `key`. After the last, removes it and returns the records that rebuild it.
+    pub fn read(
+        &mut self,
+        key: Key<'_>,
+        bytes: usize,
+        shard: &mut Shard,
+        now: Instant,
+    ) -> Option<Vec<u8>> {
+        self.rest = match self.rest.take() {
+            Some(rest) => shard.continue_copy(rest, bytes, &mut self.records),
+            None => shard.begin_copy(key, bytes, shard.expiry_time(now), &mut self.records),
+        };
+        self.rest.is_none().then(|| {
+            shard.drop_stray(key);
+            std::mem::take(&mut self.records)
+        })
+    }
+}
+
 impl Shard {
     /// Appends the records from which [`Shard::replay_changes`] rebuilds a key, with its version, or
     /// removes it if it is missing here.

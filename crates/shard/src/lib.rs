@@ -59,7 +59,7 @@ pub use commands::all_or_nothing::WriteBound;
 pub use continuation::Continuation;
 pub use items::accounting::{Usage, UsageByType};
 pub use items::sizes::SizedItem;
-pub use key_copy::KeyCopy;
+pub use key_copy::{KeyCopy, StrayReader};
 pub use loading::LoadOutcome;
 pub use observers::changes::{Cause, ShardChange};
 pub use observers::evicted::EvictedItem;

@@ -16,8 +16,8 @@ use ringlane_engine::Engine;
 use ringlane_journal::JournalReplay;
 use ringlane_replication::cores::Cores;
 use ringlane_replication::shared::{Order, Report, SharedReplication};
-use ringlane_shard::{KeyCopy, NotApplied};
-use ringlane_types::key::{Databases, Key};
+use ringlane_shard::{NotApplied, StrayReader};
+use ringlane_types::key::Databases;
 use ringlane_types::time::Instant;
 
 /// How a core executes requests.
@@ -34,8 +34,7 @@ pub(crate) struct LogCore {
     deferred: Option<Order>,
     paused_until: Instant,
     parts: PartReader,
-    /// The stray that is being read, and its records so far.
-    stray: Option<(KeyCopy, Vec<u8>)>,
+    strays: StrayReader,
     is_overdrawn: bool,
 }
 
@@ -57,7 +56,7 @@ impl LogCore {
             deferred: None,
             paused_until: Instant::default(),
             parts: PartReader::default(),
-            stray: None,
+            strays: StrayReader::default(),
             is_overdrawn: false,
         };
         log_core.instruct(engine, shared);
@@ -120,8 +119,8 @@ impl LogCore {
                 applied_bytes += records.len();
             }
             if let Order::TakeStray(group, key) = &order {
-                match self.take_stray(key.get(), cx.engine, cx.now, cores.shared.limits.slice_bytes)
-                {
+                let bytes = cores.shared.limits.slice_bytes;
+                match self.strays.read(key.get(), bytes, cx.engine.shard_mut(), cx.now) {
                     Some(records) => {
                         cores.report(cx.engine.config().core, Report::Stray(*group, records));
                     }
@@ -132,28 +131,6 @@ impl LogCore {
             self.carry_out(order, cx, sending, links, cores);
         }
         true
-    }
-
-    /// Reads about `bytes` more of a stray. After the last, removes it and returns its records.
-    fn take_stray(
-        &mut self,
-        key: Key<'_>,
-        engine: &mut Engine,
-        now: Instant,
-        bytes: usize,
-    ) -> Option<Vec<u8>> {
-        let shard = engine.shard_mut();
-        let (rest, mut records) = self.stray.take().map_or_default(|it| (Some(it.0), it.1));
-        let rest = match rest {
-            Some(rest) => shard.continue_copy(rest, bytes, &mut records),
-            None => shard.begin_copy(key, bytes, shard.expiry_time(now), &mut records),
-        };
-        if let Some(rest) = rest {
-            self.stray = Some((rest, records));
-            return None;
-        }
-        shard.drop_stray(key);
-        Some(records)
     }
 
     fn carry_out(

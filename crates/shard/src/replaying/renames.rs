@@ -64,7 +64,7 @@ impl Shard {
     }
 
     /// Removes a stray that has been copied, and frees its memory at once for the core that gets it.
-    pub fn drop_stray(&mut self, key: Key<'_>) {
+    pub(crate) fn drop_stray(&mut self, key: Key<'_>) {
         self.observers.resolve_changes(&self.items, &self.versions);
         let feed = self.observers.suspend_feed();
         let journal = self.observers.suspend_journal(&mut self.items, &self.versions);
