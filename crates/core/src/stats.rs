@@ -20,14 +20,13 @@ use ringlane_protocol::command_stats::{CommandStats, Reads};
 use ringlane_replication::shared::{LogStatus, REPLICATOR_CORE, SharedReplication};
 use ringlane_shard::counters::Counters;
 use ringlane_shard::stats::big_keys::BigKeysReport;
+use ringlane_shared::sampler::{Measured, Sampler};
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::Database;
 use ringlane_types::time::Instant;
-use sampler::{Measured, Sampler};
 
 pub(crate) mod event_loop;
 pub(crate) mod request_timer;
-mod sampler;
 pub(crate) mod turn_times;
 
 /// A core's history, peaks and samples, and copies of the counters that commands cannot reach.

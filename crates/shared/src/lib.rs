@@ -10,6 +10,7 @@ pub mod clock;
 pub mod published_stats;
 pub mod quota;
 pub mod register;
+pub mod sampler;
 pub mod shared_backups;
 pub mod shared_journal;
 pub mod shared_snapshots;

@@ -16,12 +16,12 @@ const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Chooses the batches.
 #[derive(Debug, Default)]
-pub(crate) struct Sampler {
+pub struct Sampler {
     next: Instant,
 }
 
 /// A batch that is being measured.
-pub(crate) struct Measured {
+pub struct Measured {
     calls: Sample,
     begun: Duration,
 }
@@ -29,7 +29,7 @@ pub(crate) struct Measured {
 impl Sampler {
     /// Begins to measure the next batch, if it is chosen.
     #[inline]
-    pub(crate) fn begin(
+    pub fn begin(
         &mut self,
         commands: &CommandStats,
         host: &Host,
@@ -45,7 +45,7 @@ impl Sampler {
 
 impl Measured {
     /// Ends the measurement, and records the sample.
-    pub(crate) fn end(self, commands: &mut CommandStats, host: &Host) {
+    pub fn end(self, commands: &mut CommandStats, host: &Host) {
         let nanos = (host.uptime() - self.begun).as_nanos();
         commands.end_sample(&self.calls, u64::try_from(nanos).unwrap_or(u64::MAX));
     }
