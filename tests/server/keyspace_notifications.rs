@@ -276,3 +276,11 @@ fn a_key_expires_before_the_write_that_finds_it_expired() {
         assert_eq!(events_of(line, client, reported), events);
     }
 }
+
+#[test]
+fn an_event_names_the_database_that_its_key_had_before_a_swap() {
+    let server = Server::start(&["-t", "1", "--notify-keyspace-events", "K$"]);
+    let reported = &mut subscriber(&server, &["__keyspace@0__:key"]);
+    let script = "EVAL redis.call('SET','key',1)redis.call('SWAPDB',0,1)redis.call('INCR','key') 0";
+    assert_eq!(events_of(script, &mut server.connect(), reported), "set incrby");
+}

@@ -398,6 +398,8 @@ fn notifications_and_messages_arrive_in_the_order_of_their_commands() {
     let each = |pattern: &str| Vec::from_iter(TAGS.iter().map(|key| pattern.replace("KEY", key)));
     let (sets, events) = (each("SET KEY 1").join("; "), each("set KEY"));
     let calls = each("redis.call('SET','KEY',1)").concat();
+    let (all, pairs) = (TAGS.join(" "), each("KEY 1").join(" "));
+    let replaced = [each("del KEY"), events.clone()].concat();
     let renames = TAGS.windows(2).map(|keys| format!("RENAME {} {}", keys[0], keys[1]));
     let renames = Vec::from_iter(renames).join("; ");
     let renamed =
@@ -409,6 +411,7 @@ fn notifications_and_messages_arrive_in_the_order_of_their_commands() {
         (format!("{sets}; PUBLISH end all"), events.clone()),
         (format!("MULTI; {sets}; PUBLISH end all; EXEC"), events.clone()),
         (format!("MSET {}; PUBLISH end all", each("KEY 1").join(" ")), events.clone()),
+        (format!("DEL {all}; MULTI; MSETNX {pairs}; PUBLISH end all; EXEC"), replaced),
         (format!("EVAL {calls}redis.call('PUBLISH','end','all') 0"), events),
         (format!("{renames}; PUBLISH end all"), renamed.clone()),
         (format!("SADD {first} 1; {renames}; PUBLISH end all"), renamed.clone()),

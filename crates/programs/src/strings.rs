@@ -279,8 +279,10 @@ impl Work for MultiSet {
                 self.time = Some((at.ok_or(INVALID_TIME)?, false));
             }
             // Each core is then visited once. The sort is stable, so a key's last value wins.
-            let (seed, cores) = (requester.context.hash_seed, requester.context.core_count);
-            self.pairs.sort_by_cached_key(|(key, _)| core_of(key, seed, cores));
+            if !requester.context.orders_events {
+                let (seed, cores) = (requester.context.hash_seed, requester.context.core_count);
+                self.pairs.sort_by_cached_key(|(key, _)| core_of(key, seed, cores));
+            }
         } else if let Some((exists, (key, _))) = self.keys_exist.zip(self.pairs.get(self.checked)) {
             if requester.exists(key)? != exists {
                 return Err(Stop::count(0));

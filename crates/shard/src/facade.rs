@@ -615,6 +615,11 @@ impl Shard {
         self.observers.count_swap(databases);
     }
 
+    /// Reports the changes so far in other databases, so that a swap does not change the numbers that clients get.
+    pub fn renumber_changes(&mut self, renumbered: impl Fn(Database) -> Database) {
+        self.observers.renumber_changes(renumbered);
+    }
+
     /// The count started by [`Shard::watch_absence`]; 0 if it was dropped.
     pub fn removals_of(&self, hash: KeyHash) -> u64 {
         self.observers.removals_of(hash)

@@ -155,6 +155,8 @@ impl Participant<'_> {
             let swapped = Databases::ALL.iter().filter(|it| order.stored(*it) != *it);
             self.storage.shard.count_swap(swapped.map(|it| databases.stored(it)));
             databases.rearrange(order);
+            let former = self.router.databases();
+            self.storage.shard.renumber_changes(|it| databases.stored(former.shown(it)));
             self.router.set_databases(databases);
             self.has_swapped = true;
         }

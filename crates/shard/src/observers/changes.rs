@@ -19,7 +19,7 @@ use crate::versions::Versions;
 use crate::versions::records::StoredRecord;
 use ringlane_memory::item::Head;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::{Databases, Key, is_intent};
+use ringlane_types::key::{Database, Databases, Key, is_intent};
 use ringlane_types::key_event::{KeyChange, KeyEvent};
 use ringlane_types::program::{EventOverride, is_staging};
 use ringlane_types::request::{Operation, Request, StoreMode};
@@ -92,8 +92,18 @@ struct Unsettled {
 }
 
 enum Recorded {
-    Key { hash: KeyHash, bytes: usize, cause: Cause, author: u64, becomes: Becomes },
-    Flush { databases: Databases, version: Option<u64> },
+    Key {
+        hash: KeyHash,
+        database: Database,
+        bytes: usize,
+        cause: Cause,
+        author: u64,
+        becomes: Becomes,
+    },
+    Flush {
+        databases: Databases,
+        version: Option<u64>,
+    },
 }
 
 /// What becomes of a record.
@@ -203,7 +213,15 @@ impl Feed {
             return false;
         }
         self.keys.extend_from_slice(key);
-        self.recorded.push(Recorded::Key { hash, bytes: key.len(), cause, author: 0, becomes });
+        let database = hash.database();
+        self.recorded.push(Recorded::Key {
+            hash,
+            database,
+            bytes: key.len(),
+            cause,
+            author: 0,
+            becomes,
+        });
         true
     }
 }
@@ -240,13 +258,13 @@ impl Observers {
                 Recorded::Flush { databases, version } => {
                     visit(ShardChange::Flush { databases, version })
                 }
-                Recorded::Key { hash, bytes, cause, author, becomes } => {
+                Recorded::Key { hash, database, bytes, cause, author, becomes } => {
                     let (key, rest) = keys.split_at(bytes);
                     keys = rest;
                     let (has_changed, change) = becomes.outcome();
                     if has_changed && (change.is_some() || !is_staging(key)) {
                         let record = versions.record(key, hash, now, items);
-                        let key = Key { database: hash.database(), bytes: key };
+                        let key = Key { database, bytes: key };
                         visit(ShardChange::Record { key, record, cause, change, author });
                     }
                 }
@@ -263,6 +281,18 @@ impl Observers {
     #[inline]
     pub(crate) fn changes_recorded(&self) -> usize {
         self.feed.as_ref().map_or(0, |feed| feed.recorded.len())
+    }
+
+    pub(crate) fn renumber_changes(&mut self, renumbered: impl Fn(Database) -> Database) {
+        for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded) {
+            match recorded {
+                Recorded::Key { database, .. } => *database = renumbered(*database),
+                Recorded::Flush { databases, .. } => {
+                    *databases =
+                        databases.iter().map(&renumbered).fold(Databases::NONE, Databases::with);
+                }
+            }
+        }
     }
 
     pub(crate) fn set_change_origin(&mut self, from: usize, client: u64) {
