@@ -14,11 +14,11 @@ const CAPACITY_MIN: usize = BLOCK_BYTES / 8;
 pub(super) type Hashed = Vec<(u64, usize)>;
 
 impl Sequence {
-    /// Returns the neighbour with the most free space, and half of that space, if the half fits an
-    /// element of `more` bytes.
+    /// Returns the neighbour with the most free space, and that space, if it fits `count` elements of `more` bytes.
     fn nonfull_neighbour(
         &self,
         place: Place,
+        count: usize,
         more: usize,
         memory: &impl Memory,
     ) -> Option<(Place, usize)> {
@@ -29,8 +29,8 @@ impl Sequence {
         let neighbours = [self.blocks.previous(place), self.blocks.next(place)];
         let (other, capacity) =
             neighbours.into_iter().flatten().map(capacity).max_by_key(|it| it.1)?;
-        let least = if more > CAPACITY_MIN / 4 { 2 * more } else { CAPACITY_MIN };
-        (capacity >= least).then_some((other, capacity / 2))
+        let least = if more > CAPACITY_MIN / 4 { count * more } else { CAPACITY_MIN };
+        (capacity >= least).then_some((other, capacity))
     }
 
     /// Moves elements from one end of an unhashed block to its neighbour. Returns the new cursor.
@@ -41,7 +41,8 @@ impl Sequence {
         memory: &mut impl Memory,
     ) -> Option<Cursor> {
         let Cursor { place, at } = cursor;
-        let (other, capacity) = self.nonfull_neighbour(place, more, memory)?;
+        let (other, free) = self.nonfull_neighbour(place, 2, more, memory)?;
+        let capacity = free / 2;
         let (all, is_next) = (self.elements(place, memory), other > place);
         let (mut border, mut before) = (0, 0);
         while border < all.len() {
@@ -70,18 +71,21 @@ impl Sequence {
         })
     }
 
-    /// Like `share` for a hashed block, whose hash boundary moves. False if nothing moved.
+    /// Like `share` for a hashed block, whose hash boundary moves. `new` is the hash of the new element. False if
+    /// nothing moved.
     pub(super) fn share_hashed(
         &mut self,
-        (place, elements): (Place, &Hashed),
+        place: Place,
+        elements: &Hashed,
+        new: u64,
         more: usize,
         memory: &mut impl Memory,
     ) -> bool {
-        let Some((other, capacity)) = self.nonfull_neighbour(place, more, memory) else {
+        let Some((other, free)) = self.nonfull_neighbour(place, 1, more, memory) else {
             return false;
         };
-        let count = elements.len() * capacity / self.blocks.get(place).bytes as usize;
-        if count == 0 || count >= elements.len() {
+        let count = (elements.len() * (free / 2) / self.blocks.get(place).bytes as usize).max(1);
+        if count >= elements.len() {
             return false;
         }
         let (is_next, mut order) = (other > place, elements.clone());
@@ -91,7 +95,7 @@ impl Sequence {
         let goes = |hash: u64| (hash >= border) == is_next;
         let bytes: usize = elements.iter().filter(|it| goes(it.0)).map(|it| it.1).sum();
         let are_some = bytes > 0 && bytes < self.blocks.get(place).bytes as usize;
-        if !are_some || bytes + more > 2 * capacity {
+        if !are_some || bytes + if goes(new) { more } else { 0 } > free {
             return false;
         }
         self.blocks.update(place.max(other), |block| block.order = border);
