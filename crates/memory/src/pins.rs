@@ -82,6 +82,11 @@ impl Pins {
         }
     }
 
+    /// The number of pins on `item`.
+    pub fn count(&self, item: ItemRef) -> u32 {
+        self.pins.get(&item).map_or(0, |pin| pin.count)
+    }
+
     /// Whether `item` has exactly one pin.
     pub fn is_pinned_once(&self, item: ItemRef) -> bool {
         self.pins.get(&item).is_some_and(|pin| pin.count == 1)

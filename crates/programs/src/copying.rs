@@ -16,7 +16,7 @@ use ringlane_types::call::{Arguments, Call, KeyCommand, integer};
 use ringlane_types::codec;
 use ringlane_types::data::{DataItem, EncodedResp};
 use ringlane_types::dump::{self, Dumped};
-use ringlane_types::key::{Database, Key, KeyBuf};
+use ringlane_types::key::{Database, Key, KeyBuf, hash_tag};
 use ringlane_types::key_event::KeyEvent;
 use ringlane_types::limit_errors;
 use ringlane_types::program::{
@@ -275,6 +275,17 @@ impl Copying {
             return false;
         };
         context.share_shard(source.get(), Key { database: *database, bytes })
+    }
+
+    /// Whether they are in one shard on every node, however many cores it has.
+    fn has_one_tag(&self, context: &ProgramContext) -> bool {
+        let (Some(source), Some(database), Some(pinned)) =
+            (&self.source, self.target.1, context.pinned)
+        else {
+            return false;
+        };
+        let target = Key { database, bytes: &self.target.0 };
+        hash_tag(source.get().placed_as(pinned)) == hash_tag(target.placed_as(pinned))
     }
 
     /// Gives up renaming the value in place, and returns the stage that copies it.
@@ -538,6 +549,9 @@ impl Program for Copying {
             self.may_stay &= context.pinned.is_some();
         }
         self.write_argument();
+        if matches!(stage, CopyStage::PrepareRename { .. }) && !self.has_one_tag(context) {
+            Arguments::push(&mut self.arguments, b"apart");
+        }
         let call = |function, arguments| Operation::Call(Call::new(function, Arguments(arguments)));
         let operation = match stage {
             CopyStage::Source | CopyStage::Target => Operation::Get(Get::INSPECT),

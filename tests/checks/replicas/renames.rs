@@ -60,11 +60,26 @@ fn followers_get_the_rename_and_not_the_value() {
 }
 
 #[test]
-fn a_store_renames_a_value_that_fills_most_of_its_memory() {
+fn a_store_renames_a_value_that_fills_most_of_its_memory_if_no_follower_has_to_move_it() {
     let mut group = form(shape().with_memory(24 << 20));
-    let keys = neighbours(&mut group, 6);
+    let keys = neighbours(&mut group, 2);
     grow(&mut group, &format!("RPUSH {} TEXT", keys[0]), 0..18_000);
-    keys.array_windows().for_each(|[from, to]| _ = group.call(&format!("RENAME {from} {to}")));
+    let replies = group.call_at(0, &[words(&format!("RENAME {} {}", keys[0], keys[1]))]).unwrap();
+    assert!(error_of(&replies[0]).is_some_and(|it| it.starts_with("OOM")), "{replies:?}");
+    group.call(&format!("RENAME {0} {{{0}}}new", keys[0]));
+    assert_equal_without_failures(&mut group);
+}
+
+#[test]
+fn full_followers_move_many_values_that_share_their_pages() {
+    let mut group = form(shape().with_memory(48 << 20));
+    let keys = neighbours(&mut group, 17);
+    let sources = Vec::from_iter((0..32).map(|number| format!("{{{}}}{number}", keys[0])));
+    let elements = format!(" {:01000}", 0).repeat(8);
+    let pushes = Vec::from_iter(sources.iter().map(|key| words(&format!("RPUSH {key}{elements}"))));
+    (0..170).for_each(|_| _ = group.call_all(&pushes));
+    let pairs = sources.iter().step_by(2).zip(&keys[1..]);
+    group.call_all(&Vec::from_iter(pairs.map(|(from, to)| words(&format!("RENAME {from} {to}")))));
     assert_equal_without_failures(&mut group);
 }
 

@@ -37,7 +37,7 @@ pub fn difference(command: RespCommand) -> &'static str {
         }
         BgRewriteAof => "Needs `--snapshot-dir`.",
         Rename | RenameNx | Move => {
-            "Needs memory for a copy. A cluster without a leader needs one tag."
+            "May need memory for a copy. A cluster without a leader needs one tag."
         }
         BitOp => {
             "Also has `DIFF`, `DIFF1`, `ANDOR` and `ONE` of Redis 8. A cluster without a leader needs one tag."

@@ -72,3 +72,26 @@ fn snapshots_begin_amid_renames() {
         scene.cut_power(server);
     }
 }
+
+#[test]
+fn a_snapshot_keeps_the_former_key_of_a_value_that_is_renamed_meanwhile() {
+    let scene = Scene::new("log-rename-while-saving");
+    let server = scene.start("always", &["--snapshot-rate", "1MiB"]);
+    let client = &mut server.connect();
+    (0..8).for_each(|number| push(client, &format!("{{t}}{number}")));
+    assert!(redis(client, "BGSAVE").starts_with('+'));
+    std::thread::sleep(Duration::from_millis(500));
+    let target = |number: usize| format!("{{t}}{number}{}", "-longer".repeat(number * 5));
+    let size = || info(&server, "aof_current_size").parse::<usize>().expect("a number");
+    let before = size();
+    for number in 1..8 {
+        assert_eq!(redis(client, &format!("RENAME {{t}}{number} {}", target(number))), "+OK");
+        assert_eq!(redis(client, &format!("RPUSH {} last", target(number))), ":301");
+    }
+    assert!(size() < before + 100_000, "{} after {before}", size());
+    server.wait_for("the snapshot", |server| info(server, "rdb_bgsave_in_progress") == "0");
+    scene.cut_power(server);
+    let server = scene.start("always", &[]);
+    (1..8).for_each(|it| converse(&server, &[(&format!("LLEN {}", target(it)), ":301")]));
+    converse(&server, &[("DBSIZE", ":8")]);
+}

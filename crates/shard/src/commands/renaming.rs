@@ -22,6 +22,9 @@ use ringlane_types::key::{KEY_BYTES_MAX, KeyBuf};
 use ringlane_types::request::{ItemRef, Request, Response};
 use ringlane_types::time::Instant;
 
+/// A reader of the journal may exceed its memory by a quarter. One rename counts on this fraction of the memory.
+const READER_OVERDRAFT_DIVISOR: i64 = 16;
+
 impl Shard {
     /// Takes one of the three steps. The first two reply with null if the shard declines.
     #[cold]
@@ -31,8 +34,12 @@ impl Shard {
         call: &Call<'_>,
         now: Instant,
     ) -> Response<'_> {
-        let number = { call.arguments }.next().and_then(integer).unwrap_or(-1);
+        let mut arguments = call.arguments;
+        let number = arguments.next().and_then(integer).unwrap_or(-1);
+        // A further argument says that the keys are on one shard only by chance.
+        let may_part = !arguments.0.is_empty();
         let reply = match call.function {
+            KeyCommand::PrepareRename if may_part && !self.fits_readers(request, now) => None,
             KeyCommand::PrepareRename => self.prepare_rename(request, number as usize, now),
             KeyCommand::RenameFrom => self.rename_from(request, number as usize, now),
             _ => return self.rename_to(request, KeyHash::from_bits(number as u64), now),
@@ -45,6 +52,16 @@ impl Shard {
         Response::Data(EncodedResp(&self.scratch.reply))
     }
 
+    /// Whether the readers of the journal have the memory to move the key's value to another core. The pages that it
+    /// leaves may be shared with other items, and become free only later.
+    fn fits_readers(&mut self, request: &Request<'_>, now: Instant) -> bool {
+        let Ok((_, head)) = self.find_settled(request, now) else { return true };
+        let slab = self.items.slab();
+        let pages = slab.pages_free_on_node().max(0) + slab.node_pages() / READER_OVERDRAFT_DIVISOR;
+        let bytes_max = pages as usize * slab.page_bytes();
+        !self.observers.has_journal() || head.value_bytes(self.items.memory()) <= bytes_max
+    }
+
     /// The key's item if it may be renamed, and the size of its chunk with a key of `key_bytes`.
     fn find_renamable(
         &mut self,
@@ -53,15 +70,17 @@ impl Shard {
         now: Instant,
     ) -> Option<(Head, usize)> {
         let Self { observers, items, .. } = self;
-        let records_values =
-            observers.is_saving() || observers.dirty.is_some() || self.loading_filter.is_some();
+        let records_values = observers.is_saving_rolling()
+            || observers.dirty.is_some()
+            || self.loading_filter.is_some();
         (!records_values && key_bytes <= KEY_BYTES_MAX && items.has_chunk_for(key_bytes))
             .then_some(())?;
         let (_, head) = self.find_settled(request, now).ok()?;
         let shape = head.shape(self.items.memory());
+        let own_pins = u32::from(self.undo.pinned_by(request.hash, head.item).is_some())
+            + u32::from(self.observers.is_pinned_for_save(head.item));
         let is_shared = self.items.is_pinned(head.item)
-            && !(self.items.pins().is_pinned_once(head.item)
-                && self.undo.pinned_by(request.hash, head.item).is_some());
+            && (own_pins == 0 || self.items.pins().count(head.item) > own_pins);
         let widest = Shape { key_bytes, extensions: shape.extensions | EXTENDED, ..shape };
         let is_logged = self.observers.logs_renamed_value(head.value_bytes(self.items.memory()));
         (shape.chained && !is_shared && !is_logged).then_some((head, widest.chunk_bytes()))
@@ -91,9 +110,17 @@ impl Shard {
         let relocate = |keys: &mut Keyspace<'_>| {
             self.allocator.move_chunk(head.item, to, &head, keys.items, keys.observers);
         };
+        let is_saved = keys.observers.is_pinned_for_save(head.item);
+        if is_saved {
+            keys.items.unpin(head.item, keys.observers);
+        }
         match self.undo.pinned_by(hash, head.item) {
             Some(owner) => self.undo.relocate(owner, to, keys, relocate),
             None => relocate(keys),
+        }
+        if is_saved {
+            keys.items.pin_exempt(to);
+            keys.observers.record_saved_move(head.item, to);
         }
         Some(())
     }
@@ -173,6 +200,9 @@ impl Shard {
         self.items.write_deadline(item, deadline, now);
         let is_linked = self.allocator.revive(request, item, now, &mut keyspace!(self));
         self.items.unpin(item, &mut self.observers);
+        if is_linked {
+            self.observers.record_renamed(item);
+        }
         if is_linked && value_type == ValueType::Hash {
             self.expiry.record(request.hash, now);
         }

@@ -179,6 +179,30 @@ impl Observers {
         }
     }
 
+    /// Whether a snapshot is being taken that could miss a key which is renamed in place.
+    pub(crate) fn is_saving_rolling(&self) -> bool {
+        matches!(self.scan(), Some(Scan::Rolling(_)))
+    }
+
+    /// Whether a snapshot of one moment has a pin on `item`.
+    pub(crate) fn is_pinned_for_save(&self, item: ItemRef) -> bool {
+        matches!(self.scan(), Some(Scan::Moment(moment)) if moment.has_pinned(item))
+    }
+
+    /// Records that such an item has moved, with that pin.
+    pub(crate) fn record_saved_move(&mut self, from: ItemRef, to: ItemRef) {
+        if let Some(Scan::Moment(moment)) = self.scan_mut() {
+            moment.record_moved(from, to);
+        }
+    }
+
+    /// Records that a removed item has got another key.
+    pub(crate) fn record_renamed(&mut self, item: ItemRef) {
+        if let Some(Scan::Moment(moment)) = self.scan_mut() {
+            moment.record_relinked(item);
+        }
+    }
+
     /// Gives up the snapshot if it would pin this flushed item, whose page has to become free.
     pub(crate) fn forgo_pinning(&mut self, head: &Head, items: &Items) {
         if let Some(Scan::Moment(moment)) = self.scan_mut() {

@@ -297,13 +297,14 @@ fn an_item_between_two_keys_returns_with_a_rollback_and_is_freed_by_a_commit() {
 }
 
 #[test]
-fn a_shard_that_logs_or_saves_values_declines_to_rename_them() {
+fn a_shard_that_logs_values_or_takes_a_rolling_snapshot_declines_to_rename_them() {
     for mut node in [Node::new(0), Node::unlogged(0)] {
         let undo = &mut UndoLog::default();
         node.call(undo, "list0", RPush, &[&*"x".repeat(500); 100]);
         node.commit(undo);
-        if !node.shard.observers.has_journal() {
-            node.begin_snapshot();
+        let Shard { observers, items, versions, .. } = &mut node.shard;
+        if !observers.has_journal() {
+            observers.begin_rolling_save(items, versions);
         }
         assert!(!node.rename(undo, "list0", "list1"));
         assert_eq!(node.step(undo, "list0", RenameFrom, 5), None);

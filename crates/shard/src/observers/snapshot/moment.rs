@@ -21,6 +21,7 @@ use ringlane_memory::prefetch::prefetch;
 use ringlane_snapshot::{CoreSummary, SavedItem};
 use ringlane_types::ValueType;
 use ringlane_types::hash::KeyHash;
+use ringlane_types::key::{Key, KeyBuf};
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
@@ -69,6 +70,8 @@ pub(super) struct Moment {
 }
 
 struct Pinned {
+    /// Its key at the moment. It may have been renamed since.
+    key: KeyBuf,
     value: PinnedValue,
     /// Its share of [`Moment::removed_bytes`].
     removed_bytes: usize,
@@ -188,6 +191,24 @@ impl Moment {
         }
     }
 
+    pub(super) fn has_pinned(&self, item: ItemRef) -> bool {
+        self.pinned.contains_key(&item.0)
+    }
+
+    /// Records that a pinned item has moved to another chunk.
+    pub(super) fn record_moved(&mut self, from: ItemRef, to: ItemRef) {
+        let pinned = self.pinned.remove(&from.0).expect("it is pinned");
+        self.pinned.insert(to.0, pinned);
+        self.queue.iter_mut().filter(|item| **item == from).for_each(|item| *item = to);
+    }
+
+    /// Records that a removed item has a key again, so that its memory is not held for the snapshot alone.
+    pub(super) fn record_relinked(&mut self, item: ItemRef) {
+        if let Some(pinned) = self.pinned.get_mut(&item.0) {
+            self.removed_bytes -= std::mem::take(&mut pinned.removed_bytes);
+        }
+    }
+
     /// Whether saving an item now would keep its memory in use.
     pub(super) fn would_pin(&self, head: &Head, items: &Items) -> bool {
         !is_short(head, items) && self.is_ahead(items.hash_of(head)) && self.needs(head, items)
@@ -229,8 +250,9 @@ impl Moment {
                 length: head.value_bytes(items.memory()),
             }),
         };
+        let key = head.full_key(items.memory()).into();
         self.queue.push_back(head.item);
-        self.pinned.insert(head.item.0, Pinned { value, removed_bytes: 0 });
+        self.pinned.insert(head.item.0, Pinned { key, value, removed_bytes: 0 });
         self.heap_bytes += PINNED_BYTES;
     }
 
@@ -279,10 +301,13 @@ impl Moment {
         let item = *self.queue.front().expect("there is one");
         let head = Head::read(items.memory(), item);
         let pinned = self.pinned.get_mut(&item.0).expect("a queued item is pinned");
+        let key = pinned.key.get();
         let has_more = match &mut pinned.value {
-            PinnedValue::String(string) => string.put_part(&head, &mut self.summary, out, items),
+            PinnedValue::String(string) => {
+                string.put_part(key, &head, &mut self.summary, out, items)
+            }
             PinnedValue::Collection(frozen) => {
-                let (before, key) = (frozen.copied_bytes(), head.full_key(items.memory()));
+                let before = frozen.copied_bytes();
                 let has_more = put_frozen((frozen, key), &mut self.summary, out, items);
                 self.heap_bytes -= before - if has_more { frozen.copied_bytes() } else { 0 };
                 has_more
@@ -302,6 +327,7 @@ impl PinnedString {
     /// Appends the next part. False after the last one.
     fn put_part(
         &mut self,
+        key: Key<'_>,
         head: &Head,
         summary: &mut CoreSummary,
         out: &mut Vec<u8>,
@@ -311,7 +337,7 @@ impl PinnedString {
         (self.saved.is_first, self.saved.is_last) = (range.start == 0, range.end == self.length);
         self.written = range.end;
         super::save_condition(head, &self.saved, summary, out, items);
-        self.saved.put(head.full_key(items.memory()), out, |out| {
+        self.saved.put(key, out, |out| {
             super::put_range(head, range, out, items);
             self.saved.is_last
         });
