@@ -362,6 +362,16 @@ fn hashed_and_ranked_blocks_are_well_filled() {
 }
 
 #[test]
+fn hashed_blocks_of_long_members_are_well_filled() {
+    let mut bench = Bench::new(ValueType::Set);
+    for number in 0..20_000 {
+        bench.ask(KeyCommand::SAdd, &format!("{number:0100}"));
+    }
+    let filled = bench.collection.bytes() as f64 / bench.memory.used() as f64;
+    assert!(filled > 0.88, "{filled}");
+}
+
+#[test]
 fn a_copy_is_the_same() {
     for count in [0, 5, 5000] {
         let mut bench = Bench::new(ValueType::SortedSet);

@@ -145,7 +145,9 @@ impl Sequence {
             self.hash_max = new;
             return Ok(());
         }
-        if self.share_hashed(place, &elements, new, more, memory) {
+        if self.share_hashed(place, &elements, new, more, memory)
+            || self.share_further(place, new, more, seed, memory)
+        {
             return Ok(());
         }
         let mut hashes: Vec<u64> = elements.iter().map(|(hash, _)| *hash).chain([new]).collect();

@@ -1,7 +1,7 @@
 //! Moves elements from a full block to a neighbouring block before resorting to a split.
 //!
 //! Blocks that are only ever halved are two thirds full, and hashed blocks are all halved at about
-//! the same time. Sharing with neighbours fills blocks to six sevenths.
+//! the same time. Sharing with neighbours fills blocks to six sevenths, and more with long elements.
 
 use super::{BLOCK_BYTES, Cursor, Sequence, hash_of};
 use crate::blocks::Place;
@@ -9,6 +9,8 @@ use crate::memory::Memory;
 
 /// The least free space in a neighbour that justifies moving short elements, of which a block has many to hash.
 const CAPACITY_MIN: usize = BLOCK_BYTES / 8;
+/// The longest element that counts as short.
+const SHORT_BYTES_MAX: usize = CAPACITY_MIN / 4;
 
 /// The hash and length of each element of a block.
 pub(super) type Hashed = Vec<(u64, usize)>;
@@ -29,7 +31,7 @@ impl Sequence {
         let neighbours = [self.blocks.previous(place), self.blocks.next(place)];
         let (other, capacity) =
             neighbours.into_iter().flatten().map(capacity).max_by_key(|it| it.1)?;
-        let least = if more > CAPACITY_MIN / 4 { count * more } else { CAPACITY_MIN };
+        let least = if more > SHORT_BYTES_MAX { count * more } else { CAPACITY_MIN };
         (capacity >= least).then_some((other, capacity))
     }
 
@@ -101,6 +103,27 @@ impl Sequence {
         self.blocks.update(place.max(other), |block| block.order = border);
         self.move_hashed((place, elements), other, goes, memory);
         true
+    }
+
+    /// Lets a full neighbour share with the block behind it, so that it can take an element from `place`. False if
+    /// nothing moved. Only blocks of long elements are quick enough to hash for that.
+    pub(super) fn share_further(
+        &mut self,
+        place: Place,
+        new: u64,
+        more: usize,
+        seed: u64,
+        memory: &mut impl Memory,
+    ) -> bool {
+        let neighbours = [self.blocks.previous(place), self.blocks.next(place)];
+        more > SHORT_BYTES_MAX
+            && neighbours.into_iter().flatten().any(|other| {
+                let behind = self.nonfull_neighbour(other, 1, more, memory);
+                behind.is_some_and(|it| it.0 != place) && !self.is_long(other) && {
+                    let elements = self.hashes_of(other, seed, memory);
+                    self.share_hashed(other, &elements, new, more, memory)
+                }
+            })
     }
 
     pub(super) fn hashes_of(&self, place: Place, seed: u64, memory: &impl Memory) -> Hashed {
