@@ -90,8 +90,17 @@ def commands(cell: Cell, keys: int) -> Iterator[bytes]:
 
 
 def resident_bytes(pid: int) -> int:
+    """Leaves out the pages of files, which the kernel may drop during a measurement."""
     status = Path(f"/proc/{pid}/status").read_text()
-    return 1024 * int(status.split("VmRSS:")[1].split()[0])
+    return 1024 * sum(int(status.split(name)[1].split()[0]) for name in ("RssAnon:", "RssShmem:"))
+
+
+def check_keys(port: int, keys: int) -> None:
+    with socket.create_connection((HOST, port), timeout=60) as client:
+        client.sendall(b"*1\r\n" + bulk(["DBSIZE"]))
+        reply = client.makefile("rb").readline()
+    if reply != b":%d\r\n" % keys:
+        raise Failure(f"stored {keys} keys, but DBSIZE replied {reply!r}")
 
 
 def store(port: int, requests: Iterator[bytes]) -> None:
@@ -117,7 +126,9 @@ def bytes_per_key(server: Server, cell: Cell, megabytes: int) -> float:
         before = resident_bytes(running.pids[0])
         store(running.port, commands(cell, keys))
         time.sleep(SETTLE_SECONDS)
-        return (resident_bytes(running.pids[0]) - before) / keys
+        after = resident_bytes(running.pids[0])
+        check_keys(running.port, keys)
+        return (after - before) / keys
 
 
 def main() -> None:
