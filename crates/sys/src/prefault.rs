@@ -14,7 +14,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{self, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -38,6 +38,20 @@ const GROWTH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Sends address ranges to the prefault thread.
 pub type PrefaultSender = Sender<PrefaultRequest>;
 
+/// What a shard wants of the prefault thread, and how far that has come.
+///
+/// The thread can fall far behind. It looks here before each huge page, or it would bring back memory that the shard
+/// has returned since its request. No other data depends on these values, so all accesses are relaxed.
+#[derive(Debug)]
+pub struct Progress {
+    /// The end of the memory that is ready or requested.
+    wanted: AtomicUsize,
+    /// The end of the memory that is ready.
+    done: AtomicUsize,
+    /// A bit for each range of small pages that was filled when it was last checked.
+    filled: AtomicU32,
+}
+
 /// What the prefault thread is to do.
 #[derive(Debug)]
 pub enum PrefaultRequest {
@@ -47,11 +61,18 @@ pub enum PrefaultRequest {
         range: Range<usize>,
         /// Whether the range maps a file.
         is_shared: bool,
-        /// The end of the part done so far, for the requester.
-        done: Arc<AtomicUsize>,
+        /// That of the requester.
+        progress: Arc<Progress>,
     },
     /// Turn a range of small pages into one huge page.
-    Collapse(Range<usize>),
+    Collapse {
+        /// The range.
+        range: Range<usize>,
+        /// Its bit among the filled ranges.
+        bit: u32,
+        /// That of the requester.
+        progress: Arc<Progress>,
+    },
     /// Return the allocator's free memory to the kernel.
     TrimHeap,
 }
@@ -61,26 +82,34 @@ pub fn start() -> io::Result<(PrefaultSender, JoinHandle<()>)> {
     let (sender, requests) = mpsc::channel::<PrefaultRequest>();
     let thread = thread::Builder::new().name("populate".into()).spawn(move || {
         use_batch_scheduling();
-        for request in requests {
-            match request {
-                PrefaultRequest::Touch { range, is_shared, done } => touch(range, is_shared, &done),
-                PrefaultRequest::Collapse(range) => make_huge(&range),
-                PrefaultRequest::TrimHeap => trim_heap(),
-            }
-        }
+        requests.into_iter().for_each(serve);
     })?;
     Ok((sender, thread))
 }
 
-fn touch(range: Range<usize>, is_shared: bool, done: &AtomicUsize) {
+fn serve(request: PrefaultRequest) {
+    match request {
+        PrefaultRequest::Touch { range, is_shared, progress } => touch(range, is_shared, &progress),
+        PrefaultRequest::Collapse { range, bit, progress } => {
+            if progress.filled.load(Relaxed) & bit != 0 {
+                make_huge(&range);
+            }
+        }
+        PrefaultRequest::TrimHeap => trim_heap(),
+    }
+}
+
+fn touch(range: Range<usize>, is_shared: bool, progress: &Progress) {
     for start in range.clone().step_by(HUGE_PAGE_BYTES) {
-        let end = (start + HUGE_PAGE_BYTES).min(range.end);
+        let end = (start + HUGE_PAGE_BYTES).min(range.end).min(progress.wanted.load(Relaxed));
+        if end <= start {
+            return;
+        }
         if is_shared {
             make_huge(&(start..end));
         }
         populate(&(start..end));
-        // Relaxed: no other data depends on it, since the kernel manages the memory.
-        done.store(end, Ordering::Relaxed);
+        progress.done.store(end, Relaxed);
     }
 }
 
@@ -93,17 +122,12 @@ pub struct Prefaulter {
     end: usize,
     /// The end of the memory that begins as small pages, and is not prefaulted.
     small_end: usize,
-    /// A bit for each of its ranges that was filled when it was last checked.
-    filled: u32,
     /// Bytes that the shard may use.
     allowed: usize,
     /// Bytes the shard has used, and when that last increased.
     used: usize,
     grown_at: Instant,
-    /// The end of the memory that is ready or requested.
-    ready: usize,
-    /// The end of the memory that is ready.
-    done: Arc<AtomicUsize>,
+    progress: Arc<Progress>,
 }
 
 impl Prefaulter {
@@ -112,20 +136,17 @@ impl Prefaulter {
         let start = memory.as_ptr().addr();
         let ready = start.next_multiple_of(page_bytes());
         let end = start + memory.len();
-        let done = Arc::new(AtomicUsize::new(ready));
-        let (allowed, grown_at) = (memory.len(), Instant::default());
+        let progress = Progress { wanted: ready.into(), done: ready.into(), filled: 0.into() };
         Self {
             prefault_sender,
             is_shared: false,
             start,
             end,
             small_end: start,
-            filled: 0,
-            allowed,
+            allowed: memory.len(),
             used: 0,
-            grown_at,
-            ready,
-            done,
+            grown_at: Instant::default(),
+            progress: Arc::new(progress),
         }
     }
 
@@ -161,19 +182,34 @@ impl Prefaulter {
     #[cold]
     fn give_back(&mut self, shard: &mut Shard) -> bool {
         if let Some(memory) = shard.take_surplus() {
-            loans::assert_free(memory.as_ptr(), memory.len(), "memory is given back");
-            discard(memory, self.is_shared);
+            self.release(memory);
         }
         let touched = shard.touched_bytes();
         if touched < self.used {
             // What the shard had used has been given back already, but not what was ready beyond it.
-            let ahead = self.used - touched..(self.ready - self.start).max(self.used) - touched;
-            discard(&mut shard.untouched_mut()[ahead], self.is_shared);
-            (self.used, self.ready) =
-                (touched, (self.start + touched) / page_bytes() * page_bytes());
-            self.done.store(self.ready, Ordering::Relaxed);
+            let ahead = self.used - touched..(self.wanted() - self.start).max(self.used) - touched;
+            self.used = touched;
+            self.set_ready((self.start + touched) / page_bytes() * page_bytes());
+            self.release(&mut shard.untouched_mut()[ahead]);
         }
         shard.has_surplus()
+    }
+
+    /// Returns `memory` to the kernel, and withdraws the requests for huge pages, which might cover it.
+    fn release(&self, memory: &mut [u8]) {
+        loans::assert_free(memory.as_ptr(), memory.len(), "memory is given back");
+        self.progress.filled.store(0, Relaxed);
+        discard(memory, self.is_shared);
+    }
+
+    fn wanted(&self) -> usize {
+        self.progress.wanted.load(Relaxed)
+    }
+
+    /// Records that the memory is ready up to the address `end`, and withdraws the requests for more.
+    fn set_ready(&self, end: usize) {
+        self.progress.wanted.store(end, Relaxed);
+        self.progress.done.store(end, Relaxed);
     }
 
     /// Allocates all of the memory now and locks it into RAM. Takes as long as zeroing it.
@@ -191,15 +227,15 @@ impl Prefaulter {
             return Err(io::Error::last_os_error());
         }
         // As if the shard had used it: there is nothing to prefault and nothing to return.
-        (self.ready, self.used) = (self.end, self.end - self.start);
-        self.done.store(self.end, Ordering::Relaxed);
+        self.used = self.end - self.start;
+        self.set_ready(self.end);
         Ok(())
     }
 
     /// Bytes from the beginning of the memory that are ready.
     #[inline]
     fn ready_bytes(&self) -> usize {
-        self.done.load(Ordering::Relaxed).min(self.ready).max(self.small_end) - self.start
+        self.progress.done.load(Relaxed).min(self.wanted()).max(self.small_end) - self.start
     }
 
     /// Records that the shard has used this many bytes. Call it often.
@@ -225,20 +261,21 @@ impl Prefaulter {
 
     #[cold]
     fn grow(&mut self, bytes: usize, now: Instant) {
-        (self.used, self.grown_at) = (bytes, now);
+        self.used = bytes;
+        self.grown_at = now;
         let wanted = (self.start + bytes + READY_BYTES).next_multiple_of(HUGE_PAGE_BYTES);
         let wanted = wanted.min(self.start + self.allowed);
-        let ready = self.ready.max(self.small_end);
+        let ready = self.wanted().max(self.small_end);
         if wanted > ready {
             let request = PrefaultRequest::Touch {
                 range: ready / page_bytes() * page_bytes()..wanted,
                 is_shared: self.is_shared,
-                done: self.done.clone(),
+                progress: self.progress.clone(),
             };
-            self.ready = wanted;
+            self.progress.wanted.store(wanted, Relaxed);
             if self.prefault_sender.send(request).is_err() {
                 // Without the thread the shard touches its memory itself.
-                self.done.store(self.end, Ordering::Relaxed);
+                self.progress.done.store(self.end, Relaxed);
             }
         }
     }
@@ -260,11 +297,10 @@ impl Prefaulter {
             return;
         }
         let needed = start.next_multiple_of(HUGE_PAGE_BYTES);
-        if needed < self.ready {
-            let bytes = self.ready - needed;
-            loans::assert_free(std::ptr::without_provenance(needed), bytes, "memory is given back");
-            discard(&mut untouched[needed - start..self.ready - start], self.is_shared);
-            self.ready = needed;
+        let wanted = self.wanted();
+        if needed < wanted {
+            self.progress.wanted.store(needed, Relaxed);
+            self.release(&mut untouched[needed - start..wanted - start]);
         }
     }
 
@@ -273,14 +309,16 @@ impl Prefaulter {
         let first = self.start.next_multiple_of(HUGE_PAGE_BYTES);
         let count =
             self.small_end.min(self.start + self.used).saturating_sub(first) / HUGE_PAGE_BYTES;
-        let before = std::mem::take(&mut self.filled);
         for number in 0..count {
             let start = first + number * HUGE_PAGE_BYTES;
             let offset = start - self.start;
-            let bit = u32::from(is_filled(offset..offset + HUGE_PAGE_BYTES)) << number;
-            self.filled |= bit;
-            if bit & !before != 0 {
-                let request = PrefaultRequest::Collapse(start..start + HUGE_PAGE_BYTES);
+            let bit = 1 << number;
+            if !is_filled(offset..offset + HUGE_PAGE_BYTES) {
+                self.progress.filled.fetch_and(!bit, Relaxed);
+            } else if self.progress.filled.fetch_or(bit, Relaxed) & bit == 0 {
+                let range = start..start + HUGE_PAGE_BYTES;
+                let progress = self.progress.clone();
+                let request = PrefaultRequest::Collapse { range, bit, progress };
                 let _ = self.prefault_sender.send(request);
             }
         }
@@ -403,29 +441,13 @@ mod tests {
         assert_eq!(resident(&memory), 0, "a shard that holds nothing needs nothing");
         prefaulter.record_used(10 * MIB, begin);
         prefaulter.trim(&mut memory[10 * MIB..], begin);
-        let Prefaulter { prefault_sender, used, ready, done, .. } = prefaulter;
-        drop(prefault_sender);
+        prefaulter.prefault_sender = mpsc::channel().0;
         thread.join().expect("no panic");
         let pages = resident(&memory) * page_bytes();
         assert!((11 * MIB..15 * MIB).contains(&pages), "{pages} bytes");
 
-        let (prefault_sender, _) = mpsc::channel();
-        let start = memory.as_ptr().addr();
-        let end = start + memory.len();
-        assert!(done.load(Ordering::Relaxed) == ready, "all that was asked for is ready");
-        let mut prefaulter = Prefaulter {
-            is_shared: false,
-            prefault_sender,
-            start,
-            end,
-            small_end: start,
-            filled: 0,
-            allowed: end - start,
-            used,
-            grown_at: begin,
-            ready,
-            done,
-        };
+        let done = prefaulter.progress.done.load(Relaxed);
+        assert_eq!(done, prefaulter.wanted(), "all that was asked for is ready");
         prefaulter.trim(&mut memory[10 * MIB..], begin.after(GROWTH_TIMEOUT));
         let pages = resident(&memory) * page_bytes();
         assert!((10 * MIB - page_bytes()..12 * MIB).contains(&pages), "{pages} bytes");
@@ -447,7 +469,7 @@ mod tests {
                 filled.start + skip <= it.start && it.end <= filled.end + skip
             });
             Vec::from_iter(requests.try_iter().map(|request| match request {
-                PrefaultRequest::Collapse(range) => (range.start - first) / MIB,
+                PrefaultRequest::Collapse { range, .. } => (range.start - first) / MIB,
                 other => panic!("{other:?}"),
             }))
         };
@@ -457,6 +479,21 @@ mod tests {
         prefaulter.record_used(70 * MIB, Instant::default());
         let Ok(PrefaultRequest::Touch { range, .. }) = requests.try_recv() else { panic!() };
         assert_eq!(range.start, first + 64 * MIB);
+    }
+
+    #[test]
+    fn requests_that_are_served_late_bring_back_no_memory() {
+        const MIB: usize = 1 << 20;
+        let mut memory = vec![0u8; 80 * MIB];
+        let (prefault_sender, requests) = mpsc::channel();
+        let mut prefaulter = Prefaulter::new(Memory::from_mut(&mut memory), prefault_sender);
+        prefaulter.begin_with_small_pages();
+        prefaulter.record_used(76 * MIB, Instant::default());
+        prefaulter.collapse_filled(|_| true);
+        prefaulter.set_ready(prefaulter.start);
+        prefaulter.release(&mut memory);
+        assert_eq!(requests.try_iter().map(serve).count(), 1 + SMALL_RANGES);
+        assert!(resident(&memory) <= 1, "{} pages", resident(&memory));
     }
 
     #[test]
