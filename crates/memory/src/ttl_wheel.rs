@@ -122,13 +122,22 @@ impl TtlWheel {
         (!deadline::is_coarse(code)).then(|| self.deadline(code))
     }
 
-    /// The code for `deadline`. An idle wheel is first advanced to `now`.
+    /// Advances the wheel to `now` if it is empty, so that near deadlines get exact codes.
     #[inline]
-    pub fn code(&mut self, deadline: Deadline, now: Instant) -> u32 {
+    pub fn skip_idle_time(&mut self, now: Instant) {
         if self.linked == 0 {
             self.tick = self.tick.max(self.expiry_time(now).as_millis() / TICK_MILLIS);
         }
-        deadline::encode(deadline, self.base_millis())
+    }
+
+    /// The code for `deadline` in the TTL block of `item`. The slab records what it omits.
+    #[inline(always)]
+    pub fn code(&self, slab: &mut Slab, item: ItemRef, deadline: Deadline) -> u32 {
+        let code = deadline::encode(deadline, self.base_millis());
+        if deadline::is_coarse(code) {
+            slab.set_distant_deadline(item, self.deadline(code), deadline);
+        }
+        code
     }
 
     /// The tick from which the codes of deadlines count.
@@ -143,18 +152,19 @@ impl TtlWheel {
 
     /// Sets the wheel's time back from `former` to `now`, and links every item again. Items that
     /// had expired stay expired.
-    pub fn rewind(&mut self, memory: &mut Memory, former: Instant, now: Instant) {
+    pub fn rewind(&mut self, slab: &mut Slab, former: Instant, now: Instant) {
         let old = std::mem::take(self);
         self.held_at = old.held_at;
         self.tick = old.tick.min(now.as_millis() / TICK_MILLIS);
         for mut next in old.heads.iter().copied() {
             while next != 0 {
                 let item = ItemRef(next);
-                next = item::next(memory, item);
-                let due = old.deadline(item::deadline_code(memory, item));
+                next = item::next(slab.memory(), item);
+                let due = old.deadline_of(&item::Head::read(slab.memory(), item), slab);
                 let due = if due.is_past(former) { Deadline::PAST } else { due };
-                item::set_deadline_code(memory, item, deadline::encode(due, self.base_millis()));
-                self.link(memory, item);
+                let code = self.code(slab, item, due);
+                item::set_deadline_code(slab.memory_mut(), item, code);
+                self.link(slab.memory_mut(), item);
             }
         }
         assert!(self.by_database == old.by_database, "every item is linked again");
@@ -405,7 +415,8 @@ mod tests {
     }
 
     fn add(wheel: &mut TtlWheel, memory: &mut Memory, index: usize, due: u64, now: u64) {
-        let code = wheel.code(Deadline::from_millis(due), Instant::from_millis(now));
+        wheel.skip_idle_time(Instant::from_millis(now));
+        let code = deadline::encode(Deadline::from_millis(due), wheel.base_millis());
         item::set_deadline_code(memory, at(index), code);
         wheel.link(memory, at(index));
     }
@@ -479,7 +490,8 @@ mod tests {
         let memory = Memory::from_mut(&mut bytes);
         let mut wheel = TtlWheel::default();
         add(&mut wheel, memory, 0, START + 1_000, START);
-        let code = wheel.code(Deadline::from_millis(START + 90_000), Instant::from_millis(START));
+        wheel.skip_idle_time(Instant::from_millis(START));
+        let code = deadline::encode(Deadline::from_millis(START + 90_000), wheel.base_millis());
         item::set_deadline_code(memory, at(0), code);
         let before = Instant::from_millis(START + 89_000);
         assert_eq!(wheel.next_expired(memory, before, &mut Budget::new(10)), None);

@@ -93,6 +93,19 @@ fn deadlines_hold_when_the_time_is_set_back() {
 }
 
 #[test]
+fn a_near_deadline_keeps_its_milliseconds_when_the_time_is_set_back_by_months() {
+    let mut bench = Bench::new();
+    let deadline = Deadline::from_millis(START + 5678);
+    bench.run("k", Operation::Store(Store { deadline, ..Store::set(b"v") }));
+    bench.shard.rewind(bench.now, Instant::from_millis(START - 90 * 86_400_000));
+    bench.now = Instant::from_millis(START + 5677);
+    bench.shard.maintain(bench.now, 100);
+    assert!(bench.get("k").is_some());
+    bench.now = Instant::from_millis(START + 5678);
+    assert_eq!(bench.get("k"), None);
+}
+
+#[test]
 fn every_value_length_survives() {
     let mut bench = Bench::new();
     for bytes in [0, 1, 100, 4095, 4096, 5000, 32_000, 32_768, 40_000, 65_000] {

@@ -30,11 +30,6 @@ impl Slab {
         (page as usize, (item::offset(item) - self.page_start(page)) / self.chunk_bytes_of(item))
     }
 
-    /// Whether any item has had a coarse code.
-    pub fn has_distant_deadlines(&self) -> bool {
-        !self.deadlines.is_empty()
-    }
-
     /// The deadline of an item whose coarse code stands for `coded`.
     #[cold]
     pub(crate) fn distant_deadline(&self, item: ItemRef, coded: Deadline) -> Deadline {

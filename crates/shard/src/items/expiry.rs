@@ -42,11 +42,8 @@ impl Items {
     /// The code that the caller writes into the TTL block of `item`.
     #[inline(always)]
     pub(crate) fn deadline_code(&mut self, item: ItemRef, deadline: Deadline, now: Instant) -> u32 {
-        let code = self.wheel.code(deadline, now);
-        if deadline::is_coarse(code) {
-            self.slab.set_distant_deadline(item, self.wheel.deadline(code), deadline);
-        }
-        code
+        self.wheel.skip_idle_time(now);
+        self.wheel.code(&mut self.slab, item, deadline)
     }
 
     /// Gives the copy at `to` what the item's TTL block omits of its deadline.
@@ -78,19 +75,6 @@ impl Items {
 
     pub(crate) fn rewind_wheel(&mut self, former: Instant, now: Instant) {
         self.present = now;
-        // The wheel recomputes all codes from the old ones, which may be coarse.
-        let mut exact = Vec::new();
-        if self.slab.has_distant_deadlines() {
-            let memory = self.slab.memory();
-            let with_deadline = |item| (item, self.deadline_of(&Head::read(memory, item)));
-            exact.extend(self.wheel.soonest_first(memory).map(with_deadline));
-            exact.retain(|(_, deadline)| !deadline.is_past(former));
-        }
-        self.changing(|items| {
-            items.wheel.rewind(items.slab.memory_mut(), former, now);
-            exact
-                .into_iter()
-                .for_each(|(item, deadline)| items.write_deadline(item, deadline, now));
-        });
+        self.changing(|items| items.wheel.rewind(&mut items.slab, former, now));
     }
 }
