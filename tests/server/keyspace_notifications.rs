@@ -284,3 +284,22 @@ fn an_event_names_the_database_that_its_key_had_before_a_swap() {
     let script = "EVAL redis.call('SET','key',1)redis.call('SWAPDB',0,1)redis.call('INCR','key') 0";
     assert_eq!(events_of(script, &mut server.connect(), reported), "set incrby");
 }
+
+#[test]
+fn swaps_flushes_and_repeated_keys_leave_the_events_of_a_transaction_as_they_are() {
+    for threads in ["1", "2"] {
+        let server = Server::start(&["-t", threads, "--notify-keyspace-events", "KA"]);
+        let reported = &mut subscriber(&server, &["__keyspace@0__:key"]);
+        let client = &mut server.connect();
+        for (commands, events) in [
+            ("SET key 1; SWAPDB 0 2; INCR key; RENAME key other", "set incrby rename_from"),
+            ("SWAPDB 0 1; SET key 1; SWAPDB 0 2; SWAPDB 1 2; INCR key", "set incrby"),
+            ("SET key 1; SET key 2; FLUSHDB", "set set"),
+            ("MSETEX 2 key 1 key 2 EX 1000", "set expire set expire"),
+        ] {
+            run(client, "MULTI");
+            commands.split("; ").for_each(|command| _ = run(client, command));
+            assert_eq!(events_of("EXEC", client, reported), events, "{commands}");
+        }
+    }
+}

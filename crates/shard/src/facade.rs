@@ -615,9 +615,9 @@ impl Shard {
         self.observers.count_swap(databases);
     }
 
-    /// Reports the changes so far in other databases, so that a swap does not change the numbers that clients get.
-    pub fn renumber_changes(&mut self, renumbered: impl Fn(Database) -> Database) {
-        self.observers.renumber_changes(renumbered);
+    /// Reports the changes after the first `from` in other databases, so that a swap does not change the numbers that clients get.
+    pub fn renumber_changes(&mut self, from: usize, renumbered: impl Fn(Database) -> Database) {
+        self.observers.renumber_changes(from, renumbered);
     }
 
     /// The count started by [`Shard::watch_absence`]; 0 if it was dropped.

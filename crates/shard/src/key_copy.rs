@@ -40,7 +40,7 @@ impl StrayReader {
             None => shard.begin_copy(key, bytes, shard.expiry_time(now), &mut self.records),
         };
         self.rest.is_none().then(|| {
-            shard.drop_stray(key);
+            shard.drop_stray(key, self.records.len(), now);
             std::mem::take(&mut self.records)
         })
     }

@@ -11,6 +11,7 @@ use ringlane_types::time::Instant;
 impl Shard {
     /// Makes everything that is stored in `databases` a miss.
     pub fn flush(&mut self, databases: Databases) {
+        self.observers.resolve_changes(&self.items, &self.versions);
         self.items.run_deferred_free(&mut self.observers);
         self.versions.count_changes(self.items.flush().live(databases));
         self.announce_flush(databases, None);
@@ -47,6 +48,7 @@ impl Shard {
 
     /// Removes every record up to `version`, at once for readers, and gradually from memory.
     pub fn flush_records(&mut self, databases: Databases, version: u64) {
+        self.observers.resolve_changes(&self.items, &self.versions);
         let databases = self.items.raise_flushed(databases, version);
         if databases != Databases::NONE {
             self.items.run_deferred_free(&mut self.observers);

@@ -156,7 +156,7 @@ impl Participant<'_> {
             self.storage.shard.count_swap(swapped.map(|it| databases.stored(it)));
             databases.rearrange(order);
             let former = self.router.databases();
-            self.storage.shard.renumber_changes(|it| databases.stored(former.shown(it)));
+            self.storage.shard.renumber_changes(0, |it| databases.stored(former.shown(it)));
             self.router.set_databases(databases);
             self.has_swapped = true;
         }

@@ -20,7 +20,7 @@ use super::publishing::Publications;
 use super::{Part, Pause, Phase, SHORT_REPLY_BYTES, Transaction, Verdict, decoded, place_of};
 use ringlane_types::Budget;
 use ringlane_types::DatabaseMap;
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Database, Databases};
 use ringlane_types::time::Instant;
 use ringlane_types::transaction::Role;
 
@@ -41,8 +41,9 @@ pub(super) struct Plan {
     pub(super) is_exclusive: bool,
     /// Maps the database numbers of the next command to those at the start of the transaction.
     pub(super) databases: DatabaseMap,
-    /// `databases` at each [`PlanStep::Flush`], and how many of those have executed.
-    databases_at_flush: Vec<DatabaseMap>,
+    /// `databases` after each swap, with the number of the steps before it.
+    swaps: Vec<(usize, DatabaseMap)>,
+    /// How many of the [`PlanStep::Flush`] have executed.
     flushes: usize,
 }
 
@@ -95,6 +96,18 @@ impl Plan {
         size_of_val(&self.steps[..]) + self.programs.bytes() + self.publications.bytes()
     }
 
+    /// Swaps two databases for the steps that are added from here on.
+    pub(super) fn swap(&mut self, databases: [Database; 2]) {
+        self.databases.swap(databases);
+        self.swaps.push((self.steps.len(), self.databases));
+    }
+
+    /// What `databases` was when the current step was planned.
+    fn due_databases(&self) -> DatabaseMap {
+        let earlier = &self.swaps[..self.swaps.partition_point(|(steps, _)| *steps <= self.due.0)];
+        earlier.last().map(|(_, databases)| *databases).unwrap_or_default()
+    }
+
     /// Appends a step that runs the program with this number.
     pub(super) fn push_program(&mut self, number: usize) {
         self.steps.push(PlanStep::Program(number));
@@ -145,9 +158,6 @@ impl Transaction {
         }
         let plan = self.begin_stage();
         plan.is_exclusive = true;
-        if let Some(PlanStep::Flush(_)) = step {
-            plan.databases_at_flush.push(plan.databases);
-        }
         plan.steps.extend(step.map(|step| match step {
             PlanStep::Flush(databases) => PlanStep::Flush(plan.databases.stored_in(databases)),
             PlanStep::Requests { .. } | PlanStep::Program(_) => {
@@ -247,11 +257,15 @@ impl Participant<'_> {
                 transaction.last = (first + 1) % count;
                 return Ok(transaction.go_to(first, Phase::Executing));
             };
+            let planned = plan.due_databases();
+            let recorded = self.storage.shard.changes_recorded();
             let core = match step {
                 PlanStep::Requests { core, .. } => core,
                 PlanStep::Flush(_) => transaction.parts[visited].core,
                 PlanStep::Program(number) => {
-                    if let Some(core) = self.run_program(transaction, number, now, budget)? {
+                    let outcome = self.run_program(transaction, number, now, budget);
+                    self.renumber_as_planned(recorded, &planned);
+                    if let Some(core) = outcome? {
                         return Ok(core);
                     }
                     transaction.plan.as_mut().expect("it follows one").due.0 += 1;
@@ -262,7 +276,9 @@ impl Participant<'_> {
                 return Ok(core);
             }
             if let PlanStep::Requests { end, .. } = step {
-                self.execute_step(transaction, end, now, budget)?;
+                let outcome = self.execute_step(transaction, end, now, budget);
+                self.renumber_as_planned(recorded, &planned);
+                outcome?;
                 transaction.plan.as_mut().expect("it follows one").due.0 += 1;
                 continue;
             }
@@ -270,14 +286,23 @@ impl Participant<'_> {
                 return Err(Pause);
             }
             if let PlanStep::Flush(databases) = step {
-                let planned = &plan.databases_at_flush[plan.flushes - usize::from(visited > 0)];
-                self.commit_for_flush(&mut transaction.parts[visited], planned, budget)?;
+                self.commit_for_flush(&mut transaction.parts[visited], &planned, budget)?;
                 plan.flushes += usize::from(visited == 0);
                 self.flush_now(databases);
             }
             budget.spend(ALL_KEYS_REQUESTS);
             let is_last = visited + 1 == transaction.parts.len();
             plan.due = if is_last { (due + 1, 0) } else { (due, visited + 1) };
+        }
+    }
+
+    /// Has the changes after the first `recorded` name the databases of their commands, although the `planned` swaps
+    /// before those apply only at the end of the transaction.
+    fn renumber_as_planned(&mut self, recorded: usize, planned: &DatabaseMap) {
+        if !planned.is_identity() {
+            let databases = self.router.databases();
+            let renumbered = |stored| databases.stored(planned.shown(databases.shown(stored)));
+            self.storage.shard.renumber_changes(recorded, renumbered);
         }
     }
 

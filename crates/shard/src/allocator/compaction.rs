@@ -297,6 +297,19 @@ impl Allocator {
         self.start_compaction(Urgency::Idle, now, items)
     }
 
+    /// Frees up to `pages` sparse pages at once and returns them to the pool, if the node has little free memory.
+    pub(crate) fn compact_for_pool(&mut self, pages: usize, now: Instant, keys: &mut Keyspace<'_>) {
+        for _ in 0..pages {
+            if !keys.items.slab().has_less_free_than(4)
+                || !self.start_compaction(Urgency::Pool, now, keys.items)
+            {
+                break;
+            }
+            self.drain_some(now, &mut { Budget::UNLIMITED }, keys);
+        }
+        keys.items.slab_mut().renew_stock();
+    }
+
     fn evict_for_reserve(&mut self, budget: u32, now: Instant, keys: &mut Keyspace<'_>) -> bool {
         let frees_soon = keys.items.has_removed() || keys.items.flush().is_sweeping();
         // Evicting frees no page while pinned items hold up compaction.

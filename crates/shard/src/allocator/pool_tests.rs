@@ -8,7 +8,7 @@ use crate::{Eviction, Overdraft, Shard, ShardConfig};
 use ringlane_memory::pool::PagePool;
 use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::hash::HashSecret;
-use ringlane_types::key::Databases;
+use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{Delete, Get, Operation, Request, Response, Store};
 use ringlane_types::time::{Deadline, Instant};
 
@@ -313,6 +313,22 @@ fn the_last_shard_to_load_gets_the_overdraft_of_all() {
     node.shards[1].allow_overdraft(Overdraft::Restore);
     let stored = (0..).take_while(|number| node.set(1, &number.to_string(), 10_000)).count();
     assert!((6 * MIB..10 * MIB).contains(&(stored as u64 * 10_000)), "{stored} values");
+}
+
+#[test]
+fn strays_that_share_their_pages_all_move_to_another_shard_of_a_full_node() {
+    let mut node = Node::new(2, 64 * MIB, Eviction::None);
+    let keys = Vec::from_iter((0..18).map(|number| format!("list{number}")));
+    let mut arguments = Vec::new();
+    (0..4).for_each(|_| Arguments::push(&mut arguments, &ELEMENT));
+    let push = Operation::Call(Call::new(KeyCommand::RPush, Arguments(&arguments)));
+    while keys.iter().all(|key| node.ask(0, key, push)) {}
+    node.shards[1].allow_overdraft(Overdraft::Restore);
+    for key in &keys {
+        let records = node.shards[0].take_stray(&Key::from(key.as_bytes()).into(), node.now);
+        assert!(records.len() as u64 > 2 * MIB);
+        assert_eq!(node.shards[1].replay_changes(&records, node.now), 0, "{key} is left out");
+    }
 }
 
 #[test]

@@ -52,14 +52,15 @@ impl Shard {
         Response::Data(EncodedResp(&self.scratch.reply))
     }
 
-    /// Whether the readers of the journal have the memory to move the key's value to another core. The pages that it
-    /// leaves may be shared with other items, and become free only later.
+    /// Whether the readers of the journal have the memory to move the key's value to another core.
     fn fits_readers(&mut self, request: &Request<'_>, now: Instant) -> bool {
+        if !self.observers.has_journal() {
+            return true;
+        }
         let Ok((_, head)) = self.find_settled(request, now) else { return true };
         let slab = self.items.slab();
         let pages = slab.pages_free_on_node().max(0) + slab.node_pages() / READER_OVERDRAFT_DIVISOR;
-        let bytes_max = pages as usize * slab.page_bytes();
-        !self.observers.has_journal() || head.value_bytes(self.items.memory()) <= bytes_max
+        head.value_bytes(self.items.memory()) <= pages as usize * slab.page_bytes()
     }
 
     /// The key's item if it may be renamed, and the size of its chunk with a key of `key_bytes`.

@@ -18,6 +18,7 @@ use crate::items::linking::RemovalReason;
 use crate::versions::Versions;
 use crate::versions::records::StoredRecord;
 use ringlane_memory::item::Head;
+use ringlane_types::call::{Call, KeyCommand};
 use ringlane_types::hash::KeyHash;
 use ringlane_types::key::{Database, Databases, Key, is_intent};
 use ringlane_types::key_event::{KeyChange, KeyEvent};
@@ -160,7 +161,13 @@ impl Terms {
             _ => false,
         };
         let joins = |mode| matches!(mode, StoreMode::Append | StoreMode::Prepend);
-        let names_deadline = matches!(operation, Operation::Store(store) if !joins(store.mode));
+        let names_deadline = match operation {
+            Operation::Store(store) => !joins(store.mode),
+            Operation::Call(Call { function: KeyCommand::Set, arguments, .. }) => {
+                !arguments.skip(1).any(|option| option.eq_ignore_ascii_case(b"KEEPTTL"))
+            }
+            _ => false,
+        };
         Self { cause: Cause::Client, names_version, names_deadline, replaces: false }
     }
 }
@@ -283,8 +290,12 @@ impl Observers {
         self.feed.as_ref().map_or(0, |feed| feed.recorded.len())
     }
 
-    pub(crate) fn renumber_changes(&mut self, renumbered: impl Fn(Database) -> Database) {
-        for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded) {
+    pub(crate) fn renumber_changes(
+        &mut self,
+        from: usize,
+        renumbered: impl Fn(Database) -> Database,
+    ) {
+        for recorded in self.feed.iter_mut().flat_map(|feed| &mut feed.recorded).skip(from) {
             match recorded {
                 Recorded::Key { database, .. } => *database = renumbered(*database),
                 Recorded::Flush { databases, .. } => {

@@ -59,12 +59,13 @@ impl Shard {
         }
         let mut records = Vec::new();
         self.copy_as_changes(key.get(), now, &mut records);
-        self.drop_stray(key.get());
+        self.drop_stray(key.get(), records.len(), now);
         records
     }
 
-    /// Removes a stray that has been copied, and frees its memory at once for the core that gets it.
-    pub(crate) fn drop_stray(&mut self, key: Key<'_>) {
+    /// Removes a stray that has been copied, and frees its memory at once for the core that gets its `bytes`. Its
+    /// pages may be shared with other items, which then move.
+    pub(crate) fn drop_stray(&mut self, key: Key<'_>, bytes: usize, now: Instant) {
         self.observers.resolve_changes(&self.items, &self.versions);
         let feed = self.observers.suspend_feed();
         let journal = self.observers.suspend_journal(&mut self.items, &self.versions);
@@ -72,6 +73,8 @@ impl Shard {
         self.items.run_deferred_free(&mut self.observers);
         keyspace!(self).remove_record(key.bytes, hash);
         self.changing(|shard| shard.items.free_removed(&mut { Budget::UNLIMITED }));
+        let pages = 2 * bytes.div_ceil(self.items.slab().page_bytes());
+        self.allocator.compact_for_pool(pages, now, &mut keyspace!(self));
         self.observers.resume_journal(journal);
         self.observers.resume_feed(feed);
         self.has_work = true;

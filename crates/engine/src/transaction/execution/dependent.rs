@@ -143,7 +143,7 @@ impl Planner<'_> {
                 self.plan_program(transaction, (Box::new(tour), needs), [].into_iter(), database);
             }
             Dependent::Swap(databases) => {
-                transaction.push_for_all(None, cores).databases.swap(databases);
+                transaction.push_for_all(None, cores).swap(databases);
             }
             Dependent::Later { looks_at_keys } => *has_looked |= looks_at_keys,
             Dependent::ForbiddenFlush => {}
