@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use super::node::Formats;
 use super::node::Node;
 use super::threads::executor::thread_waker;
 use ringlane_config::Fsync;
@@ -427,12 +428,11 @@ impl JournalHandle {
 
 /// The version of the format that the node may write now.
 fn format_of(node: &Node) -> u32 {
-    match node.config.cluster {
-        None => FORMAT_VERSION,
-        Some(_) if node.logs_renames() => FORMAT_VERSION,
-        Some(_) if node.running_log().is_some() => REPLICA_FORMAT_VERSION,
-        Some(_) if node.writes_current_formats() => CLUSTER_FORMAT_VERSION,
-        Some(_) => FORMAT_VERSION_MIN,
+    match node.formats() {
+        Formats::Current => FORMAT_VERSION,
+        Formats::ReplicatedLog => REPLICA_FORMAT_VERSION,
+        Formats::Quorums => CLUSTER_FORMAT_VERSION,
+        Formats::First => FORMAT_VERSION_MIN,
     }
 }
 

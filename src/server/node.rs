@@ -11,6 +11,7 @@ use super::stored_data::StoredData;
 use super::stored_data::live_limits::LiveLimits;
 use super::stored_data::recovered::Recovered;
 use super::threads::consolidation::Consolidation;
+use ringlane_cluster_types::link;
 use ringlane_cluster_types::mode::Mode;
 use ringlane_config::{Config, NodeConfig, ShardLayout};
 use ringlane_core::{NodeParts, SharedNode};
@@ -24,7 +25,7 @@ use ringlane_sys::doorbell::Doorbell;
 use ringlane_sys::host::HostFacts;
 use ringlane_tls::Tls;
 
-/// The value 0 keeps a debug build at link version 18, so that tests can form a cluster that is not migrated.
+/// The value 0 keeps a debug build without groups, so that tests can form a cluster that is not migrated.
 const GROUPS_VARIABLE: &str = "RINGLANE_TEST_GROUPS";
 const BACKLOG_BYTES_MIN: u64 = 4 << 20;
 
@@ -137,19 +138,17 @@ impl Node {
         }
     }
 
-    /// Whether snapshots and the log get the current formats. Until a cluster's upgrade is
-    /// finalized they get those of the previous release, and the coordinators refuse the requests
-    /// that need the current ones.
-    pub(super) fn writes_current_formats(&self) -> bool {
-        self.config.cluster.is_none()
-            || self.running_log().is_some()
-            || self.recovered.is_finalized(self.members().and_then(|view| view.link_version))
-    }
-
-    /// Whether this is a store whose upgrade is finalized, and whose log may therefore have renames.
-    pub(super) fn logs_renames(&self) -> bool {
+    /// The release whose formats snapshots and the log get. Until a cluster's upgrade is finalized, that is the
+    /// previous one, and the requests that need later formats are refused.
+    pub(super) fn formats(&self) -> Formats {
         let agreed = self.members().and_then(|view| view.link_version);
-        self.recovered.link_version(agreed) == ringlane_cluster_types::link::STORE_VERSION
+        match self.recovered.link_version(agreed) {
+            _ if self.config.cluster.is_none() => Formats::Current,
+            link::MODULES_VERSION.. => Formats::Current,
+            _ if self.running_log().is_some() => Formats::ReplicatedLog,
+            link::VERSION.. => Formats::Quorums,
+            _ => Formats::First,
+        }
     }
 
     /// The statistics of the process, including those that need disk access, for which no core may wait.
@@ -162,6 +161,18 @@ impl Node {
     pub fn control_bell(&self) -> &Doorbell {
         self.doorbells.last().expect("one for each executor")
     }
+}
+
+/// The formats that all nodes of a cluster can read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Formats {
+    /// Those of 0.1.0.
+    First,
+    /// Those of a cache in 0.2.0 and 0.3.0.
+    Quorums,
+    /// Those of a store or sharded store in 0.3.0.
+    ReplicatedLog,
+    Current,
 }
 
 impl Deref for Node {

@@ -50,12 +50,14 @@ pub enum KeyType {
     SortedSet,
     Geo,
     Stream,
+    Json,
+    Bloom,
 }
 
 impl KeyType {
-    pub const ALL: [Self; 9] = {
+    pub const ALL: [Self; 11] = {
         use KeyType::*;
-        [String, Number, HyperLogLog, List, Set, Hash, SortedSet, Geo, Stream]
+        [String, Number, HyperLogLog, List, Set, Hash, SortedSet, Geo, Stream, Json, Bloom]
     };
 
     /// The type that a command works on. `None` if any type will do.
@@ -69,10 +71,15 @@ impl KeyType {
             (Categories::HASH, Self::Hash),
             (Categories::SORTED_SET, Self::SortedSet),
             (Categories::STREAM, Self::Stream),
+            (Categories::JSON, Self::Json),
+            (Categories::BLOOM, Self::Bloom),
             (Categories::BITMAP, Self::String),
             (Categories::STRING, Self::String),
         ];
-        if spec.name.starts_with("INCR") || spec.name.starts_with("DECR") {
+        if spec.name.starts_with("INCR")
+            || spec.name.starts_with("DECR")
+            || row == RespCommand::Throttle
+        {
             return Some(Self::Number);
         }
         by_category.into_iter().find(|it| spec.categories.contain(it.0)).map(|it| it.1)
@@ -172,6 +179,17 @@ impl Vocabulary {
                 let value = vec![b'x'; self.elements * self.element_bytes];
                 return vec![vec!["SET".into(), key.into(), value]];
             }
+            KeyType::Json => {
+                let string = |n| format!("\"{}\"", self.element(n).escape_ascii());
+                let array = Vec::from_iter((0..self.elements).map(string)).join(",");
+                let members = (0..self.elements).map(|n| format!("\"f{n}\":{}", string(n)));
+                let members = Vec::from_iter(members).join(",");
+                let small = r#""number":7,"flag":true,"pair":[1,2],"inner":{"a":1}"#;
+                return vec![words(&format!(
+                    "JSON.SET {key} $ {{{small},\"array\":[{array}],{members}}}"
+                ))];
+            }
+            KeyType::Bloom => ("BF.MADD", 100),
             KeyType::HyperLogLog => ("PFADD", 100),
             KeyType::List => ("RPUSH", 100),
             KeyType::Set => ("SADD", 100),
@@ -209,8 +227,9 @@ impl Vocabulary {
         let mut command = Command { row, words: words(&name), keys: Vec::new() };
         for word in syntax::expand(&syntax, repeats, random) {
             let word = match word {
-                "KEY" => {
+                "KEY" | "NEW-KEY" => {
                     let key = match random.random_bool(self.stray_keys) {
+                        false if word == "NEW-KEY" => self.key(key_type, 2),
                         true => self.key(pick(&KeyType::ALL, random), random.random_range(0..3)),
                         false => self.key(key_type, random.random_range(0..2)),
                     };
@@ -218,7 +237,7 @@ impl Vocabulary {
                     key.into()
                 }
                 "REPEATS" => repeats.to_string().into(),
-                "VALUE" | "MEMBER" | "ELEMENT" => {
+                "VALUE" | "MEMBER" | "ELEMENT" | "ITEM" => {
                     self.element(random.random_range(0..self.elements))
                 }
                 "PAYLOAD" => DUMP_PAYLOAD.into(),
@@ -234,6 +253,8 @@ impl Vocabulary {
         let element = random.random_range(0..self.elements);
         let choices: &[&str] = match word {
             "FIELD" => return format!("f{element}"),
+            "MEMBER-PATH" => return format!("$.f{element}"),
+            "ELEMENT-PATH" => return format!(".array[{element}]"),
             "SCORE" => return element.to_string(),
             "ID" => return format!("{}-1", element + 1),
             "NEW-ID" => return format!("{}-1", self.elements + 1 + element),
@@ -241,6 +262,10 @@ impl Vocabulary {
             "NUMBER" | "COUNT" | "BYTES" => &["1", "2", "3"],
             "START" | "FIRST" | "INDEX" | "OFFSET" => &["0", "1", "2"],
             "END" | "STOP" | "LAST" => &["2", "3", "-1"],
+            "JSON" => &["8", "\"text\"", "[1,{}]", r#"{"a":null,"b":2.5}"#],
+            "TEXT" => &["\t"],
+            "RATE" => &["0.01", "0.0001"],
+            "CAPACITY" => &["1", "100"],
             "LOW" => &["-inf", "0", "(1"],
             "HIGH" => &["2", "(4", "+inf"],
             "LOW-NAME" => &["-", "[m0000001"],

@@ -31,8 +31,9 @@ const UNDO_BYTES: usize = 32 << 10;
 /// The number of cases that together cover the command table once. It shares no factor with the
 /// number of policies, so successive cases combine each part with each policy.
 const PARTS: u64 = 13;
-/// These would change the experiment itself.
-const LEFT_OUT: [&str; 5] = ["SHUTDOWN", "CONFIG|SET", "CLIENT|REPLY", "CLIENT|KILL", "QUIT"];
+/// These would change the experiment itself. `CL.THROTTLE` stores the time, which differs on the model.
+const LEFT_OUT: [&str; 6] =
+    ["SHUTDOWN", "CONFIG|SET", "CLIENT|REPLY", "CLIENT|KILL", "QUIT", "CL.THROTTLE"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Limits {

@@ -76,10 +76,11 @@ impl Deployment {
     fn play(self, simulation: &mut Simulation, steps: &[Step], report: &mut Report) {
         let (vocabulary, mut setup) = (self.vocabulary(), Vocabulary::definitions());
         for key_type in KeyType::ALL {
-            for key in [0, 1].map(|number| vocabulary.key(key_type, number)) {
+            for (number, key) in (0..3).map(|number| (number, vocabulary.key(key_type, number))) {
                 if steps.iter().any(|step| step.command.keys.contains(&key)) {
                     setup.push(words(&format!("DEL {key}")));
-                    setup.extend(vocabulary.fill(key_type, &key));
+                    setup
+                        .extend(vocabulary.fill(key_type, &key).into_iter().filter(|_| number < 2));
                 }
             }
         }

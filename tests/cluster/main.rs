@@ -34,6 +34,7 @@ mod long_commands;
 mod long_transactions;
 mod long_values;
 mod membership;
+mod modules;
 mod multi_key_commands;
 mod network_latency;
 mod option_matrix;

@@ -127,7 +127,7 @@ impl Deployment {
             cluster,
             previous,
             previous_link,
-            link: if storage.contains(ONE_LEADER) { "20" } else { "19" },
+            link: if storage.contains(ONE_LEADER) { "20" } else { "21" },
             outcome: Outcome::default(),
             loads: 0,
             rounds: 0,
@@ -217,13 +217,8 @@ impl Deployment {
         self.under_load([0, 1], |_| {});
     }
 
-    /// Whether `cluster finalize` changes anything.
-    fn has_new_link(&self) -> bool {
-        self.previous_link != self.link
-    }
-
     fn assert_finalized(&self, is_finalized: bool) {
-        let (version, state) = match is_finalized || !self.has_new_link() {
+        let (version, state) = match is_finalized {
             true => (self.link, "finalized"),
             false => (&*self.previous_link, "not finalized"),
         };
@@ -233,14 +228,17 @@ impl Deployment {
             wait_for(&line, || shown(node, &["status"]).contains(&line));
             let found = call(&mut node.client(), NEW_COMMAND);
             assert!(found.starts_with(reply), "{found}");
+            for command in ["JSON.SET document $ 1", "BF.ADD filter a", "CL.THROTTLE limit 1 1 1"] {
+                let found = call(&mut node.client(), command);
+                assert_eq!(found.starts_with("-TRYAGAIN"), !is_finalized, "{command}: {found}");
+            }
         }
     }
 
     fn finalize(&mut self) {
-        let state = if self.has_new_link() { "finalized" } else { "already finalized" };
         self.under_load([0, 1], |cluster| {
             let reply = shown(&cluster.nodes[1], &FINALIZE);
-            assert!(reply.starts_with(&format!("the upgrade is {state}")), "{reply}");
+            assert!(reply.starts_with("the upgrade is finalized"), "{reply}");
             cluster.wait_ready();
         });
         self.assert_finalized(true);
@@ -293,10 +291,8 @@ fn a_cluster_with_logs_is_upgraded_and_rolled_back() {
 #[ignore = "needs the previous release"]
 fn a_cluster_with_warm_restarts_is_upgraded_and_rolled_back() {
     let storage = "--memory-dir {memory} --snapshot-strict --snapshot-dir {disk}";
-    let taken_over = "warm restart: took over";
-    // Releases before 0.3.0 cannot read this memory.
-    let is_read = previous().is_some_and(|it| has_replicated_log(&it));
-    there_and_back("warm", storage, [taken_over, if is_read { taken_over } else { "loaded " }]);
+    // Earlier releases cannot read this memory, and load the snapshot.
+    there_and_back("warm", storage, ["warm restart: took over", "loaded "]);
 }
 
 #[test]
@@ -321,17 +317,13 @@ fn a_crash_of_all_nodes_neither_finalizes_an_upgrade_nor_reverts_that() {
     deployment.finalize();
     deployment.crash(true);
     deployment.assert_finalized(true);
-    if !deployment.has_new_link() {
-        return deployment.crash(false);
-    }
-    // The release names the first segment that it cannot read. A node may begin one of format 2 between the
-    // finalization and the start of its groups.
-    let unreadable: &[u32] = if deployment.previous_link == "17" { &[2, 3] } else { &[3] };
+    // The release names the first segment or snapshot that it cannot read.
+    let unreadable: &[u32] = if deployment.previous_link == "17" { &[2, 3, 4] } else { &[3, 4] };
     let node = &mut deployment.cluster.nodes[2];
     node.kill();
     node.release = Some(deployment.previous.clone());
     assert!(!node.spawn().wait().success(), "{}", node.log());
-    let is_named = |format: &u32| node.log().contains(&format!("has format {format} in segment"));
+    let is_named = |format: &u32| node.log().contains(&format!("has format {format}"));
     assert!(unreadable.iter().any(is_named), "{}", node.log());
 }
 
@@ -400,7 +392,7 @@ fn the_fd_store_keeps_the_items_of_the_previous_release() {
 #[test]
 fn a_new_cluster_starts_finalized() {
     let store = Vec::from_iter(THREE_COPIES.into_iter().chain(ONE_LEADER.split(' ')));
-    for (flags, version) in [(&[][..], 18), (&THREE_COPIES, 19), (&store, 20)] {
+    for (flags, version) in [(&[][..], 20), (&THREE_COPIES, 21), (&store, 20)] {
         let cluster = Cluster::form(2, flags);
         let status = shown(&cluster.nodes[1], &["status"]);
         assert!(status.contains(&format!("link version {version}: upgrade finalized")), "{status}");

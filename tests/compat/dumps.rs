@@ -57,7 +57,7 @@ fn record() {
 
 #[test]
 fn dump_payloads_restore_whole() {
-    for release in Release::all() {
+    for release in Release::all().into_iter().chain([Release::named("snapshot-4")]) {
         let directory = scratch();
         release.unpack("stored/dumps", &directory);
         let node = Node::start(&ShiftedClock::at(RECORDED_AT + 300), 2, FLAGS);

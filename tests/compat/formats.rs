@@ -218,7 +218,7 @@ fn record() {
 #[test]
 fn each_format_is_written_as_recorded_for_its_version() {
     let (mut written, mut pinned, mut faults) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-    for release in Release::all().into_iter().chain([Release::named("log-4")]) {
+    for release in Release::all().into_iter().chain(["log-4", "snapshot-4"].map(Release::named)) {
         for (format, listing) in current_listings(&release) {
             let name = format!("formats/{format}.txt");
             if release.path(&name).exists() {
@@ -247,7 +247,7 @@ fn each_format_is_written_as_recorded_for_its_version() {
 #[test]
 fn the_recovery_metadata_of_cluster_data_is_written_as_recorded() {
     let mut compared = 0;
-    for release in Release::all() {
+    for release in Release::all().into_iter().chain([Release::named("snapshot-4")]) {
         for path in files(&release.path("stored/cluster-snapshots")) {
             let bytes = fs::read(&path).unwrap();
             if file_name(&path) == "manifest"

@@ -109,6 +109,12 @@ fn read(client: &mut Client, key: &[u8]) -> Vec<(String, String)> {
                 }
             }
         }
+        "+ReJSON-RL" => note("text", ask("JSON.GET KEY", &[])),
+        "+MBbloom--" => {
+            let items = Vec::from_iter((0..1000).map(|number| format!("item-{number}")));
+            note("items", ask(&format!("BF.MEXISTS KEY {}", items.join(" ")), &[]));
+            note("properties", ask("BF.INFO KEY", &[]));
+        }
         other => panic!("{} has the type {other}", key.escape_ascii()),
     }
     if key.starts_with(b"hyperloglog:") {

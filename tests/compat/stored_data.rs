@@ -300,10 +300,19 @@ fn a_log_with_renames_opens_whole() {
     WITH_LEADER[1].open(&release, TEN_YEARS, 1);
 }
 
+#[test]
+fn documents_and_filters_open_whole() {
+    let release = Release::named("snapshot-4");
+    for fixture in [&SNAPSHOT, &LOG, &CLUSTER_SNAPSHOTS, &WITH_LEADER[1]] {
+        fixture.open(&release, TEN_YEARS, 2);
+    }
+}
+
 /// One test opens them in turn, because `/dev/shm` may be small.
 #[test]
 fn warm_restart_memory_opens_whole() {
     [MEMORY, MEMORY_AFTER_CRASH, CLUSTER_MEMORY].iter().for_each(Fixture::check);
+    MEMORY.open(&Release::named("snapshot-4"), FIVE_MINUTES, 2);
 }
 
 #[test]
@@ -355,7 +364,7 @@ fn the_data_of_coordinators_migrates_whole_to_several_groups() {
         nodes.iter().for_each(|node| node.server.signal("KILL"));
         nodes.iter_mut().for_each(|node| _ = node.server.wait());
         nodes = WITH_GROUPS[0].start(&release, &data, time + FIVE_MINUTES, 1);
-        assert_eq!(nodes[0].server.connect().stats_of("cluster")["link_version"], "19");
+        assert_eq!(nodes[0].server.connect().stats_of("cluster")["link_version"], "21");
         CLUSTER_LOGS.compare(&release, 2 * FIVE_MINUTES, &nodes, "after a crash of the groups");
     }
 }

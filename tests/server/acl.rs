@@ -317,3 +317,15 @@ fn who_is_told_of_messages_or_changes_stays_its_user() {
         assert!(reported.ends_with("-ERR +RESET +OK"), "{command}: {reported}");
     }
 }
+
+#[test]
+fn rm_removes_only_the_keys_that_its_user_may_write() {
+    Scene::alone_and_through_each_node(|scene| {
+        let user = "ACL SETUSER idle resetkeys %R~* ~own* +rm";
+        assert_eq!(scene.redis("root", &format!("{user}, SET own 1, SET read 1")), "+OK +OK +OK");
+        assert_eq!(scene.redis("idle", "RM 0 COUNT 1000"), "*2 $1 0 :1");
+        assert!(scene.redis("idle", "RM 0 FOUND read").contains("-NOPERM"));
+        assert_eq!(scene.redis("reader", "RM 0"), "-NOPERM");
+        assert_eq!(scene.redis("root", "EXISTS own, EXISTS read"), ":0 :1");
+    });
+}

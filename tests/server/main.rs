@@ -34,6 +34,7 @@ mod memcached_binary;
 mod memcached_text;
 mod memory;
 mod memory_pool;
+mod modules;
 mod ordering;
 mod panics;
 mod pinned_databases;

@@ -333,7 +333,9 @@ const WRITES_WHEN_FULL: &str = "BLMPOP 1 1 #list LEFT; BLPOP #list 1; BRPOP #lis
     XDELEX #log IDS 1 10; XGROUP DELCONSUMER #log g c; XGROUP SETID #log g 0; \
     XGROUP DESTROY #log g; XTRIM #log MAXLEN 9; ZMPOP 1 #ranks MIN; ZPOPMAX #ranks; ZPOPMIN #ranks; \
     ZREM #ranks 10; ZREMRANGEBYLEX #ranks [11 [11; ZREMRANGEBYRANK #ranks 0 0; \
-    ZREMRANGEBYSCORE #ranks 12 12; EVAL return(redis.call('RENAME',KEYS[1],KEYS[2])) 2 #j %J";
+    ZREMRANGEBYSCORE #ranks 12 12; JSON.DEL #json $[0]; JSON.FORGET #json; JSON.CLEAR #json; \
+    JSON.ARRPOP #json; JSON.ARRTRIM #json $ 1 9; RM 0 COUNT 100; \
+    EVAL return(redis.call('RENAME',KEYS[1],KEYS[2])) 2 #j %J";
 
 /// Fills the node with strings of `bytes`, until it refuses 200 in a row.
 fn fill_with_strings(client: &mut Client, bytes: usize, next: &mut usize) {
@@ -367,7 +369,8 @@ fn a_full_node_runs_every_write_that_is_not_marked_denyoom() {
         let adds = "RPUSH #list ?; SADD #set ?; ZADD #ranks ? ?; HSET #hash ? 1; XADD #log ? a 1";
         let adds = (1..=40).map(|number| adds.replace('?', &number.to_string()));
         let group = "XGROUP CREATE #log g 0; XREADGROUP GROUP g c COUNT 5 STREAMS #log >";
-        let keys = Vec::from_iter(strings.chain(adds).chain([group.into()]));
+        let document = format!("JSON.SET #json $ [{}]", ["1234567"; 200].join(","));
+        let keys = Vec::from_iter(strings.chain(adds).chain([group.into(), document]));
         exec(client, &keys.join("; ").replace('#', tags[0]));
         [8000, 100, 1].into_iter().for_each(|bytes| fill_with_strings(client, bytes, &mut next));
         let line = line.replace('#', tags[0]).replace('%', tags[1]);

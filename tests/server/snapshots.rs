@@ -182,7 +182,7 @@ fn of_a_faulty_snapshot_nothing_is_served_and_the_one_before_is_loaded() {
             "is not the file",
         ),
         (&manifest, b"REDIS0011 and so on".to_vec(), "is not a Ringlane snapshot file"),
-        (&manifest, changed(&manifest, 8), "has format 1"),
+        (&manifest, changed(&manifest, 8), "has format 6"),
     ] {
         let (before, sentence) =
             (fs::read(path).expect("it was saved"), format!("{} {fault}", text(path)));

@@ -17,6 +17,7 @@ use super::local_node::CLIENT_DEFAULT;
 use table::Table;
 
 mod configuring;
+mod deleting;
 mod items;
 mod monitor;
 mod reports;
@@ -51,8 +52,8 @@ pub enum NodeOperation {
     Get(items::KeyArguments),
     /// Store a value under a key.
     Set(items::SetArguments),
-    /// Delete a key; exit code 2 if the key does not exist.
-    Delete(items::KeyArguments),
+    /// Delete a key, or all that match a pattern; exit code 2 if the one key does not exist.
+    Delete(deleting::DeleteArguments),
     /// Print the TTL of a key in seconds; exit code 2 if the key does not exist.
     Ttl(items::KeyArguments),
     /// List keys; on the main port of a cluster node, those of the whole cluster.
@@ -148,7 +149,8 @@ impl NodeOperation {
             | Self::Config(Get { node, .. } | Set { node, .. }) => node,
             Self::Top(arguments) => &mut arguments.node,
             Self::Monitor(arguments) => &mut arguments.node,
-            Self::Get(key) | Self::Delete(key) | Self::Ttl(key) => &mut key.node,
+            Self::Get(key) | Self::Ttl(key) => &mut key.node,
+            Self::Delete(arguments) => &mut arguments.node,
             Self::Set(arguments) => &mut arguments.key.node,
             Self::Keys(arguments) => &mut arguments.node,
         }
@@ -169,7 +171,7 @@ impl NodeOperation {
             NodeOperation::Hotkeys(node) => table(node, reports::hot_keys),
             NodeOperation::Get(arguments) => items::get(&arguments),
             NodeOperation::Set(arguments) => items::set(arguments),
-            NodeOperation::Delete(arguments) => items::delete(&arguments),
+            NodeOperation::Delete(arguments) => deleting::run(arguments),
             NodeOperation::Ttl(arguments) => items::ttl(&arguments),
             NodeOperation::Keys(arguments) => items::list(&arguments),
             NodeOperation::Config(operation) => operation.execute(),

@@ -74,7 +74,7 @@ const ADVICE: [(&[&str], &str); 16] = [
     ),
     (&["proto-max-bulk-len"], "use --max-item-size"),
     (&["lua-time-limit", "busy-reply-threshold"], "use --script-busy-after"),
-    (&["loadmodule"], "modules are not supported"),
+    (&["loadmodule"], "JSON, Bloom filters and CL.THROTTLE are built in; no module can be loaded"),
 ];
 
 /// What to use instead of Redis' `directive`, if it is known.

@@ -13,14 +13,34 @@ use ringlane_types::hash::core_of;
 pub const BODY_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 /// A longer message, including its length field, is sent in pieces.
 pub const LONG_BYTES: usize = 16 << 10;
-/// The highest link version of a cache: that of the handshake, of frames and of all messages in them.
+/// The link version of a cache and of a store in 0.3.0: that of the handshake, of frames and of all messages in them.
 pub const VERSION: u16 = 18;
 /// The link version with which a strict cluster runs several groups instead of coordinators.
 pub const GROUPS_VERSION: u16 = 19;
-/// The link version with which a store logs renames. It has no groups.
-pub const STORE_VERSION: u16 = 20;
+/// The link version that adds the commands and types of Redis' modules, and a store's renames. It has no groups.
+pub const MODULES_VERSION: u16 = 20;
+/// The highest link version: that with both groups and modules.
+pub const VERSION_MAX: u16 = 21;
 /// The lowest link version that this release speaks.
 pub const VERSION_MIN: u16 = 17;
+
+/// Whether a cluster of this link version runs several groups.
+pub const fn has_groups(version: u16) -> bool {
+    matches!(version, GROUPS_VERSION | VERSION_MAX)
+}
+
+/// The highest link version of two nodes, given the highest of each.
+pub fn common_version(one: u16, other: u16) -> u16 {
+    match one.min(other) {
+        GROUPS_VERSION if one.max(other) == MODULES_VERSION => VERSION,
+        lower => lower,
+    }
+}
+
+/// Whether a node with this `highest` link version can be in a cluster of the `agreed` one.
+pub fn speaks(highest: u16, agreed: u16) -> bool {
+    common_version(highest, agreed) == agreed
+}
 
 /// The core number that denotes a node's control executor.
 pub const NODE_CORE: u16 = u16::MAX;

@@ -113,7 +113,7 @@ impl Replication {
     /// the write quorum, as far as the two still overlap.
     #[must_use]
     pub fn at_link_version(self, link_version: u16) -> Self {
-        if link_version != crate::link::GROUPS_VERSION || self.reads > self.read_quorum {
+        if !crate::link::has_groups(link_version) || self.reads > self.read_quorum {
             return self;
         }
         let needed = self.write_quorum.max(self.replicas + 1 - self.write_quorum);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::flushed::Flushed;
-use crate::link::{GROUPS_VERSION, VERSION, VERSION_MIN};
+use crate::link::{VERSION, VERSION_MIN, has_groups};
 use crate::quorum::Replication;
 use crate::version::{CLOCKS_DIFFER_MAX, Version};
 use ringlane_types::time::Instant;
@@ -72,7 +72,7 @@ impl RecoveryMetadata {
 
     /// Whether the data is from a cluster that runs several groups.
     pub fn is_of_groups(&self) -> bool {
-        self.link_version == GROUPS_VERSION
+        has_groups(self.link_version)
     }
 
     /// Whether this data may hold keys that are deleted in `other`, and have no tombstones there.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use ringlane_cluster_types::identity::{Boot, NodeKey};
-use ringlane_cluster_types::link::{GROUPS_VERSION, STORE_VERSION, VERSION, VERSION_MIN};
+use ringlane_cluster_types::link::{VERSION, VERSION_MAX, VERSION_MIN, has_groups};
 use ringlane_cluster_types::quorum::{AgreedQuorums, Replication};
 use ringlane_cluster_types::version::TieBreaker;
 use ringlane_ring::{
@@ -171,7 +171,7 @@ impl Roster {
     /// The same roster for members that speak only `link_version`.
     #[must_use]
     pub fn at_link_version(self, link_version: u16) -> Self {
-        assert!((VERSION_MIN..=STORE_VERSION).contains(&link_version));
+        assert!((VERSION_MIN..=VERSION_MAX).contains(&link_version));
         Self { link_version, ..self }.with_digest()
     }
 
@@ -183,7 +183,7 @@ impl Roster {
 
     /// Whether the cluster runs several groups, or is about to begin their first terms.
     pub fn spreads_log(&self) -> bool {
-        self.link_version == GROUPS_VERSION
+        has_groups(self.link_version)
     }
 
     /// The quorums in effect for nodes that were started with the `configured` ones.
@@ -555,10 +555,7 @@ impl Roster {
 /// Reads a supported link version above the lowest.
 fn read_raised_version(reader: &mut Reader<'_>) -> Result<u16, CodecError> {
     let version = reader.u16()?;
-    (VERSION_MIN + 1..=STORE_VERSION)
-        .contains(&version)
-        .then_some(version)
-        .ok_or(CodecError::Unknown)
+    (VERSION_MIN + 1..=VERSION_MAX).contains(&version).then_some(version).ok_or(CodecError::Unknown)
 }
 
 impl fmt::Display for Roster {

@@ -29,6 +29,8 @@ pub fn adding_function(value_type: ValueType) -> KeyCommand {
         ValueType::Set => KeyCommand::SAdd,
         ValueType::Hash => KeyCommand::HLoad,
         ValueType::SortedSet => KeyCommand::ZAdd,
+        ValueType::Json => KeyCommand::JsonLoad,
+        ValueType::Bloom => KeyCommand::BloomLoad,
         ValueType::String => unreachable!("a string is no collection"),
     }
 }

@@ -1,4 +1,5 @@
-//! The storage formats and commands of lists, sets, hashes, sorted sets and streams.
+//! The storage formats and commands of lists, sets, hashes, sorted sets, streams and Bloom filters, and the
+//! storage of JSON documents.
 //!
 //! A small collection is *packed* into one byte string, which its owner stores like any other
 //! value. A larger collection is stored in blocks that its owner provides ([`Memory`]), so changing
@@ -27,6 +28,7 @@ mod limits;
 mod lists;
 mod long_reply;
 mod memory;
+mod modules;
 mod options;
 mod progress;
 mod relocation;
@@ -265,7 +267,7 @@ fn index_layout_of(value_type: ValueType) -> Layout {
 
 fn layout_of(value_type: ValueType) -> Layout {
     match value_type {
-        ValueType::List | ValueType::Stream => Layout::Listed,
+        ValueType::List | ValueType::Stream | ValueType::Json | ValueType::Bloom => Layout::Listed,
         ValueType::Set => Layout::Member,
         ValueType::Hash => Layout::Field,
         ValueType::SortedSet => Layout::Ranked,
@@ -370,7 +372,10 @@ impl<M: Memory> CommandContext<'_, '_, M> {
             XRange | XRevRange => self.entry_range(function == XRevRange),
             XSetId => self.set_last_id(),
             XLastId => self.reply_last_id(),
+            JsonLoad | BloomLoad => self.push(false, false),
             _ if function.is_about_groups() => self.execute_on_groups(function),
+            _ if function.value_type() == ValueType::Json => self.execute_on_json(function),
+            _ if function.value_type() == ValueType::Bloom => self.execute_on_filter(function),
             _ => self.execute_on_hash(function),
         }
     }

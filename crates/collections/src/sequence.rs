@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::blocks::{Block, Blocks, Place};
 use crate::layout::{
     COUNT_BYTES, Layout, deadline, listed_before, pass_lower, pass_others, pass_ranked, score,
-    stored_hash, text,
+    stored_hash, string, text,
 };
 use crate::memory::{BEGINNING_BYTES, Memory, NoMemory};
 use fixed_width::Even;
@@ -298,13 +298,37 @@ impl Sequence {
 
     /// Like `at_index`, but may return only the beginning of a long element.
     pub(crate) fn beginning_at<'m>(&'m self, index: usize, memory: &'m impl Memory) -> &'m [u8] {
-        if !self.is_packed() && self.bytes() > self.count() * BLOCK_BYTES {
+        match self.bytes() > self.count() * BLOCK_BYTES {
+            true => self.beginning_of(index, memory),
+            false => self.at_index(index, memory),
+        }
+    }
+
+    /// Like `beginning_at`, also where few elements are long.
+    pub(crate) fn beginning_of<'m>(&'m self, index: usize, memory: &'m impl Memory) -> &'m [u8] {
+        if !self.is_packed() {
             let block = self.blocks.get(self.blocks.at_index(index).0);
             if block.count == 1 {
                 return memory.beginning(block.id);
             }
         }
         self.at_index(index, memory)
+    }
+
+    /// Changes the string of the list element `index` in place.
+    pub(crate) fn edit<T>(
+        &mut self,
+        index: usize,
+        memory: &mut impl Memory,
+        edit: impl FnOnce(&mut [u8]) -> T,
+    ) -> T {
+        let Cursor { place, at } = self.seek(index, memory);
+        let element = match self.is_packed() {
+            true => &mut self.packed[COUNT_BYTES + at..],
+            false => &mut memory.bytes_mut(self.blocks.get(place).id)[at..],
+        };
+        let (start, end) = string(element);
+        edit(&mut element[start..end])
     }
 
     /// Replaces the first element with one of the same length. Returns false for another length.

@@ -5,9 +5,11 @@ use crate::testing::Heap;
 use ringlane_seeded::prelude::*;
 use ringlane_types::call::Arguments;
 
+mod bloom;
 mod compactness;
 mod groups;
 mod insertion_order;
+mod json;
 mod long_elements;
 mod name_index;
 mod polygons;

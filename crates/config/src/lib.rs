@@ -500,6 +500,7 @@ impl Config {
                 .max(self.redis_limits.transaction_bytes_max as usize),
             databases: self.databases,
             pinned: self.databases_on_one_core(),
+            has_older_nodes: None,
         }
     }
 

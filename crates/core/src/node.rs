@@ -33,6 +33,7 @@ use ringlane_metrics::latency::{SlowLog, StallHistory};
 use ringlane_metrics::stats::persistence::SnapshotStatus;
 use ringlane_metrics::stats::slot_map::SlotMap;
 use ringlane_metrics::stats::{ClusterView, ConnectionStats, CoreStats, ProcessStats, Snapshot};
+use ringlane_protocol::Limits;
 use ringlane_protocol::Protocols;
 use ringlane_protocol::admin_command::MemcachedKnobs;
 use ringlane_pubsub::SoftLimit;
@@ -148,6 +149,8 @@ pub struct SharedNode {
     stalls: Mutex<StallHistory>,
     /// The members of the cluster, as last published by the control executor.
     members: Mutex<Option<Arc<ClusterView>>>,
+    /// Set until the cluster has agreed on [`link::MODULES_VERSION`].
+    has_older_nodes: Arc<AtomicBool>,
     /// How often all replicas of some keys may have been dead or restarted at once, as seen from here.
     pub(crate) key_outages: AtomicU64,
     /// The slot map of the members, for Redis Cluster clients.
@@ -224,6 +227,7 @@ impl SharedNode {
     }
 
     /// The shared state of a node that is about to start.
+    #[expect(clippy::too_many_lines, reason = "a line for each field")]
     pub fn new(config: NodeConfig, parts: NodeParts) -> Self {
         let NodeParts { host, layers, scripts, other_files, layout, replicated_log } = parts;
         let clock = Clock::start(host.clone());
@@ -277,6 +281,7 @@ impl SharedNode {
             script_stats: Default::default(),
             log_limiter: Mutex::new(LogLimiter::new()),
             members: Mutex::new(None),
+            has_older_nodes: Arc::new(true.into()),
             key_outages: AtomicU64::new(0),
             slot_map: Mutex::new(None),
             admin_auth_errors: AtomicU64::new(0),
@@ -546,13 +551,14 @@ impl SharedNode {
 
     /// Publishes the current members.
     pub fn set_members(&self, view: ClusterView, slot_map: Option<Arc<SlotMap>>) {
-        if let Some(log) = &self.replication
-            && view.link_version == Some(link::STORE_VERSION)
-        {
-            log.allow_renames();
-        }
+        let is_finalized = view.link_version >= Some(link::MODULES_VERSION);
         *self.slot_map.lock().expect("a panic ends the process") = slot_map;
         *self.members.lock().expect("a panic ends the process") = Some(Arc::new(view));
+        if is_finalized {
+            self.has_older_nodes.store(false, Ordering::Release);
+            let store = self.replication.as_ref().filter(|_| self.config.mode().leads_all_keys());
+            store.into_iter().for_each(|log| log.allow_renames());
+        }
     }
 
     /// Log verbosity as memcached counts it.
@@ -751,13 +757,16 @@ impl SharedNode {
 
     /// The highest link version of this node.
     pub(crate) fn link_version(&self) -> u16 {
-        if self.config.mode().leads_all_keys() {
-            link::STORE_VERSION
-        } else if self.replication.is_some() {
-            link::GROUPS_VERSION
-        } else {
-            link::VERSION
+        match self.replication {
+            Some(_) if !self.config.mode().leads_all_keys() => link::VERSION_MAX,
+            _ => link::MODULES_VERSION,
         }
+    }
+
+    /// The limits of the decoders under these `settings`.
+    pub(crate) fn limits(&self, settings: &Config) -> Limits {
+        let has_older_nodes = settings.cluster.as_ref().map(|_| self.has_older_nodes.clone());
+        Limits { has_older_nodes, ..settings.limits() }
     }
 
     /// Whether the node is shutting down.

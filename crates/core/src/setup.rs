@@ -181,6 +181,6 @@ pub fn script_host(
         scripts.begin_sharing();
     }
     let facts = ScriptFacts { node: node.clone(), interests: mesh.interests.clone() };
-    let host = ScriptHost::new(scripts, config.limits(), hash_secret, config.core_count());
+    let host = ScriptHost::new(scripts, node.limits(config), hash_secret, config.core_count());
     Some(Arc::new(host.with_node(Box::new(facts), node.micro_clock.clone())))
 }

@@ -1,5 +1,5 @@
 //! Implements the single-key Redis commands that compute on a single value: strings, counters,
-//! bitmaps, HyperLogLog and expiry.
+//! bitmaps, HyperLogLog, rate limits and expiry.
 //!
 //! A command receives the item under its key, if any, and returns the change to make and the reply.
 //! Commands know nothing of memory or replicas: the shard applies the change, as do the naive model
@@ -31,6 +31,7 @@ mod population;
 mod row_fields;
 mod strings;
 mod subsequence;
+mod throttle;
 
 pub use bits::{combine_bits, fault_of_bounds};
 pub use decimal::sum as sum_of_decimals;
@@ -176,6 +177,7 @@ pub fn run(
             strings::incr_by_float(&mut arguments, item, context, value, &mut reply)
         }
         KeyCommand::IncrEx => incr_ex::incr_ex(&mut arguments, item, context, value, &mut reply),
+        KeyCommand::Throttle => throttle::throttle(arguments, item, context, value, &mut reply),
         KeyCommand::DelIfEq => strings::del_if_eq(&mut arguments, item, &mut reply),
         KeyCommand::DelEx => strings::del_ex(&mut arguments, item, &mut reply),
         KeyCommand::Expire => expiry::expire(&mut arguments, item, context, &mut reply),

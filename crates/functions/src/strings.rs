@@ -298,6 +298,7 @@ fn collection_encoding(item: &Item<'_>) -> &'static [u8] {
     let form = item.value.parts().next().and_then(PackedForm::of).map(|(form, _)| form);
     match item.value_type {
         ValueType::Stream => b"stream",
+        ValueType::Json | ValueType::Bloom => b"raw",
         _ if matches!(form, Some(PackedForm::Integers(_))) => b"intset",
         _ if form == Some(PackedForm::Timed) => b"listpackex",
         _ if form.is_some() => b"listpack",

@@ -419,3 +419,47 @@ fn bits_are_combined_as_if_all_values_were_as_long_as_the_longest() {
     assert_eq!(combined(BitOperation::Not, 1), b"\xf0\x00");
     assert_eq!(combined(BitOperation::Or, 0), b"");
 }
+
+#[test]
+fn a_rate_limit_replies_as_in_redis_cell() {
+    let (reply, left) = ran(KeyCommand::Throttle, "15 30 60", None);
+    assert_eq!(reply, "*5 :0 :16 :15 :-1 :2");
+    let (state, deadline) = left.expect("the request is counted");
+    assert_eq!(deadline, Deadline::from_millis(NOW.as_millis() + 2000));
+    let cases = [
+        ("15 30 60 0", "*5 :0 :16 :15 :-1 :2"),
+        ("15 30 60 15", "*5 :0 :16 :0 :-1 :32"),
+        ("15 30 60 16", "*5 :1 :16 :15 :2 :2"),
+        ("15 30 60 17", "*5 :1 :16 :15 :-1 :2"),
+        ("0 1 9223372036854775807", "-ERR the limit would take more than 100 years to recover"),
+        ("1 2000000000 1", "-ERR the rate is above 1000000000 a second"),
+    ];
+    replies(KeyCommand::Throttle, Some(&state), &cases);
+    let refusal = "-WRONGTYPE the key holds a string that is no rate limit";
+    replies(KeyCommand::Throttle, Some("text"), &[("15 30 60", refusal)]);
+}
+
+#[test]
+fn a_rate_limit_is_exact_at_a_million_requests_a_second() {
+    let arguments = b"$4\r\n1999\r\n$7\r\n1000000\r\n$1\r\n1\r\n";
+    let call = Call::new(KeyCommand::Throttle, Arguments(arguments));
+    let mut state = b"0".to_vec();
+    let mut allowed = 0;
+    for request in 0..100 * 3000 {
+        let now = Instant::from_millis(NOW.as_millis() + request / 3000);
+        let item = Item {
+            value_type: ValueType::String,
+            value: Value::Whole(&state),
+            flags: 0,
+            deadline: NEVER,
+            frequency: None,
+        };
+        let mut scratch = Scratch::default();
+        if run(&call, Some(&item), &CallContext { now, ..CONTEXT }, &mut scratch) != Change::Nothing
+        {
+            state = new_value(&call, &scratch).to_vec();
+            allowed += 1;
+        }
+    }
+    assert_eq!(allowed, 2000 + 99 * 1000, "the burst, and 1,000 in each later millisecond");
+}

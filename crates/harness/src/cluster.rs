@@ -133,7 +133,7 @@ impl Node {
 
     /// Whether its cluster runs several groups.
     pub fn has_groups(&self) -> bool {
-        self.stat("link_version") == 19
+        matches!(self.stat("link_version"), 19 | 21)
     }
 
     /// The running process.

@@ -50,13 +50,13 @@ pub use replay::JournalReplay;
 pub use segment::OPENING_BYTES;
 pub use writer::{JournalWriter, SegmentOrigin};
 
-/// The version of the format that a standalone node writes. All versions have one layout. Version 2
+/// The version of the format that is written. All versions have one layout. Version 2
 /// adds the contents of snapshot format 3 and commands such as HSETEX, version 3 the deltas of strings
-/// and the function libraries, and version 4 renames.
+/// and the function libraries, and version 4 renames and the contents of snapshot format 4.
 pub const FORMAT_VERSION: u32 = 4;
-/// The version that a sharded store writes, and a store until its upgrade is finalized.
+/// The version that a store or sharded store writes until its upgrade is finalized.
 pub const REPLICA_FORMAT_VERSION: u32 = 3;
-/// The version that a cache writes, whose log has no deltas of strings.
+/// The version that a cache writes until its upgrade is finalized.
 pub const CLUSTER_FORMAT_VERSION: u32 = 2;
 /// The oldest version that is read. A cluster node writes it until its upgrade is finalized.
 pub const FORMAT_VERSION_MIN: u32 = 1;

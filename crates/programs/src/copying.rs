@@ -467,8 +467,7 @@ impl Copying {
     fn added(&mut self, added: i64) -> CopyStage {
         let (piece, strings) = self.piece();
         self.added_bytes += piece.len();
-        let is_row = matches!(self.value_type, ValueType::List | ValueType::Stream);
-        self.count += if is_row { strings } else { added as usize };
+        self.count += if self.value_type.is_listed() { strings } else { added as usize };
         match self.next {
             _ if self.added_bytes < self.strings.len() => CopyStage::Add,
             Some(_) => CopyStage::Read,

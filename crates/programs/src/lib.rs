@@ -22,6 +22,7 @@ mod deliveries;
 mod executor;
 mod geo_store;
 mod group_read;
+mod json;
 mod lookups;
 mod moving;
 mod name;
@@ -76,8 +77,8 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
     let reply_times = match call.kind {
         LMove | RPopLPush | BLPop | BRPop | BZPopMin | BZPopMax => 1,
         XRead | XAwait | XReadGroup | XClaim | XAutoClaim => 4,
-        XDelEx | XAckDel | XAdd | XTrim => 4,
-        SInterCard | ZInterCard | PfCount | Move | MSetNx | MSetEx => 0,
+        XDelEx | XAckDel | XAdd | XTrim | JsonMGet => 4,
+        SInterCard | ZInterCard | PfCount | Move | MSetNx | MSetEx | JsonMSet => 0,
         _ if call.target().is_some() => 0,
         Sort | SortRo if { call.arguments }.any(|word| options::is(word, "GET")) => usize::MAX,
         _ => REPLIED_TIMES,
@@ -113,6 +114,8 @@ fn begin(call: ProgramCall<'_>) -> Step<Box<dyn Work>> {
         BitOp => Box::new(strings::BitOp::new(call)?),
         Lcs => Box::new(strings::Lcs::new(call)?),
         MSetNx | MSetEx => Box::new(strings::MultiSet::new(call)?),
+        JsonMGet => Box::new(json::MultiGet::new(call)),
+        JsonMSet => Box::new(json::MultiSet::new(call)?),
         XClaim => Box::new(claims::Claim::new(call)?),
         XAutoClaim => Box::new(claims::AutoClaim::new(call)?),
         XDelEx | XAckDel => Box::new(stream_removal::Deletion::new(call)?),

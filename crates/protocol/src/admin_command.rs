@@ -119,14 +119,21 @@ pub enum AdminCommand<'b> {
 impl AdminCommand<'_> {
     /// Whether the reply names or counts keys.
     pub fn lists_keys(&self) -> bool {
-        use RespQuery::{Backup, ItemCount, Keys, RandomKey, Scan};
+        use RespQuery::{Backup, ItemCount, Keys, RandomKey, Scan, ScanToRemove};
         matches!(
             self,
             Self::Dump { .. }
                 | Self::CacheDump { .. }
                 | Self::TakeWork(_)
                 | Self::Audit(_)
-                | Self::Resp(ItemCount(_) | Keys(..) | RandomKey(_) | Scan(..) | Backup { .. })
+                | Self::Resp(
+                    ItemCount(_)
+                        | Keys(..)
+                        | RandomKey(_)
+                        | Scan(..)
+                        | ScanToRemove(..)
+                        | Backup { .. }
+                )
         )
     }
 

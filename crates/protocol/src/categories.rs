@@ -71,3 +71,11 @@ pub(crate) const SCAN: Categories =
 pub(crate) const RESTORE: Categories =
     Categories::WRITE.and(Categories::KEYSPACE).and(Categories::SLOW).and(Categories::DANGEROUS);
 pub(crate) const SCRIPTING: Categories = Categories::SCRIPTING.and(Categories::SLOW);
+pub(crate) const READ_JSON: Categories =
+    Categories::READ.and(Categories::JSON).and(Categories::SLOW);
+pub(crate) const WRITE_JSON: Categories =
+    Categories::WRITE.and(Categories::JSON).and(Categories::SLOW);
+pub(crate) const READ_BLOOM: Categories =
+    Categories::READ.and(Categories::BLOOM).and(Categories::FAST);
+pub(crate) const WRITE_BLOOM: Categories =
+    Categories::WRITE.and(Categories::BLOOM).and(Categories::FAST);

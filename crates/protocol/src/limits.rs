@@ -1,5 +1,8 @@
 //! The configured limits on the input that decoders accept.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use crate::hosts::AllowedHosts;
 use ringlane_types::key::{Database, Databases};
 use ringlane_types::request::Consistency;
@@ -44,6 +47,8 @@ pub struct Limits {
     pub hosts: AllowedHosts,
     /// The read and write quorums, indexed by the code of their [`Consistency`].
     pub quorums: [(u8, u8); Consistency::COUNT],
+    /// Set while the cluster may have nodes that lack the commands and types of Redis' modules.
+    pub has_older_nodes: Option<Arc<AtomicBool>>,
 }
 
 impl Default for Limits {
@@ -63,11 +68,17 @@ impl Default for Limits {
             pinned: Databases::NONE,
             hosts: AllowedHosts::default(),
             quorums: [(1, 1); Consistency::COUNT],
+            has_older_nodes: None,
         }
     }
 }
 
 impl Limits {
+    #[inline]
+    pub(crate) fn refuses_modules(&self) -> bool {
+        self.has_older_nodes.as_ref().is_some_and(|it| it.load(Ordering::Acquire))
+    }
+
     /// The lowest [`Limits::words_max`]: shorter commands are not counted.
     pub const WORDS_LEAST: usize = 16;
     /// The highest `words_max`, as in Redis 6.

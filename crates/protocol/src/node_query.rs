@@ -91,6 +91,8 @@ pub enum RespQuery<'b> {
     ItemCount(Database),
     /// SCAN: some keys of a database.
     Scan(Database, Scan<'b>),
+    /// RM: some keys of a database, which are to be [removed](crate::resp::RespDecoder::removal_of).
+    ScanToRemove(Database, Scan<'b>),
     /// SWAPDB: exchanges the keys of two databases.
     SwapDatabases([Database; 2]),
     /// PUBSUB: channels with subscribers.
@@ -143,6 +145,7 @@ impl RespQuery<'_> {
             && !matches!(
                 self,
                 Self::SwapDatabases(_)
+                    | Self::ScanToRemove(..)
                     | Self::Pop(_)
                     | Self::Maintenance
                     | Self::Monitor(_)

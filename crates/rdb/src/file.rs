@@ -8,7 +8,8 @@ use ringlane_types::time::{Deadline, Instant};
 use crate::checksum::Summed;
 use crate::fault::{Outcome, RdbFault};
 use crate::input::Input;
-use crate::reading::{VALKEY_VERSION, ValueReader, module_type};
+use crate::modules::module_type;
+use crate::reading::{VALKEY_VERSION, ValueReader};
 use crate::value::Value;
 
 /// The records that are not keys.

@@ -15,6 +15,7 @@ mod checksum;
 mod fault;
 mod file;
 mod input;
+mod modules;
 mod packed;
 mod payload;
 mod reading;
@@ -26,6 +27,7 @@ mod writing;
 
 pub use fault::RdbFault;
 pub use file::{FileReader, Record};
+pub use modules::{BINARY_JSON, FOREIGN_FILTER};
 pub use payload::{PayloadReader, read_libraries, read_payload};
 pub use stream::stream_of;
 pub use value::{Field, Value};

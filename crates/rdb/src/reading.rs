@@ -162,12 +162,7 @@ impl ValueReader {
                 }
             },
             Encoding::Stream(_) => self.stream.node(input, &mut self.value)?,
-            Encoding::Module => {
-                let name = module_type(input.length()?);
-                input.skip_module_data()?;
-                let why = format!("the module type {name} is not supported");
-                return Err(RdbFault::Unsupported(why));
-            }
+            Encoding::Module => self.value = crate::modules::read(input)?,
             // An index, a tag, and a number of eight bytes or a string.
             Encoding::Array => match input.skip_lengths(1).and_then(|()| input.length())? {
                 1 | 2 => _ = input.array::<8>()?,
@@ -230,11 +225,4 @@ impl ValueReader {
         }
         Ok(())
     }
-}
-
-/// The name in the id of a module's type: nine characters of six bits, before ten bits of version.
-pub(crate) fn module_type(id: u64) -> String {
-    let alphabet: Vec<char> =
-        ('A'..='Z').chain('a'..='z').chain('0'..='9').chain(['-', '_']).collect();
-    (0..9).map(|place| alphabet[(id >> (58 - 6 * place)) as usize & 63]).collect()
 }

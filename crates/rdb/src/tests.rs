@@ -91,7 +91,7 @@ fn a_stream_of_redis_8_keeps_its_released_entry() {
 
 #[test]
 fn keys_of_modules_and_arrays_are_named_and_passed_over() {
-    let module = b"\x07\x01m\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x02\x09\x05\x02{}\x03....\0";
+    let module = b"\x07\x01m\x81\x45\xe2\x52\x38\xdf\x91\x2c\x04\x02\x09\x05\x02{}\x03....\0";
     let array = b"\x1c\x01a\x02\x01\x01\0\x03\x01x\x01\x01........";
     let others =
         b"\xf7\x01\x02\x02\0\xf4\x01\x02\x03\xf3\x01....\x02\x01\0\xfd\x01\0\0\0\xf8\x01\xf9\x01";
@@ -100,7 +100,7 @@ fn keys_of_modules_and_arrays_are_named_and_passed_over() {
     let key =
         |key: &[u8], deadline, value| Record::Key { database: 0, key: key.into(), deadline, value };
     let expected = [
-        key(b"m", Deadline::NEVER, Err("the module type ReJSON-RL is not supported".into())),
+        key(b"m", Deadline::NEVER, Err(crate::BINARY_JSON.into())),
         key(b"a", Deadline::NEVER, Err("arrays are not supported".into())),
         key(b"k", Deadline::from_millis(1000), Ok(Value::string(b"v".into()))),
     ];

@@ -13,7 +13,7 @@ pub struct Value {
     pub value_type: ValueType,
     /// The bytes of a string. For a collection, [`Arguments`]: the elements of a list, set or
     /// stream, each score and member of a sorted set, or each field and value of a hash. An
-    /// expiring field is followed by its name again and its deadline.
+    /// expiring field is followed by its name again and its deadline. A JSON document or a Bloom filter has its rows.
     pub content: Vec<u8>,
 }
 
@@ -37,6 +37,20 @@ impl Value {
     /// A string.
     pub fn string(content: Vec<u8>) -> Self {
         Self { value_type: ValueType::String, content }
+    }
+
+    /// The JSON document with this `text`.
+    ///
+    /// # Errors
+    /// Why the text cannot be stored.
+    pub fn json(text: &[u8]) -> Result<Self, String> {
+        let content = ringlane_json::rows_of(text).map_err(|why| why.trim_start_matches("ERR "))?;
+        Ok(Self { value_type: ValueType::Json, content })
+    }
+
+    /// The text of a JSON document. `None` if its rows are malformed.
+    pub fn json_text(&self) -> Option<Vec<u8>> {
+        ringlane_json::text_of(self.strings()).ok()
     }
 
     /// Whether this is a collection without elements, which no key can hold.

@@ -10,6 +10,7 @@ use ringlane_types::time::{Deadline, Instant};
 use crate::checksum::Summed;
 use crate::fault::RdbFault;
 use crate::file::{DATABASE, DEADLINE, END, LIBRARY, PROPERTY};
+use crate::modules;
 use crate::packed::{Listpack, is_disputed};
 use crate::stream::{Stream, halves, packed_node};
 use crate::value::Value;
@@ -88,6 +89,12 @@ impl<W: Write> FileWriter<W> {
         let stream = (value.value_type == ValueType::Stream)
             .then(|| Stream::of(value).ok_or_else(|| unsupported("the stream is malformed")))
             .transpose()?;
+        let json = (value.value_type == ValueType::Json)
+            .then(|| value.json_text().ok_or_else(|| unsupported("the document is malformed")))
+            .transpose()?;
+        if value.value_type == ValueType::Bloom {
+            return Err(unsupported("Redis and Valkey cannot load Ringlane's Bloom filters"));
+        }
         let number = key.database.number();
         if self.database.replace(number) != Some(number) {
             self.out.write_all(&[DATABASE])?;
@@ -108,8 +115,12 @@ impl<W: Write> FileWriter<W> {
             (ValueType::Hash, _) => 24,
             (ValueType::Stream, RdbVersion::Redis70) => 19,
             (ValueType::Stream, _) => 21,
+            (ValueType::Json | ValueType::Bloom, _) => 7,
         }])?;
         self.string(key.bytes)?;
+        if let Some(text) = json {
+            return Ok(self.document(&text)?);
+        }
         Ok(match (value.value_type, stream) {
             (_, Some(stream)) => self.stream(&stream),
             (ValueType::String, _) => self.string(&value.content),
@@ -155,6 +166,13 @@ impl<W: Write> FileWriter<W> {
 
     fn id(&mut self, id: u128) -> io::Result<()> {
         halves(id).into_iter().try_for_each(|half| self.length(half))
+    }
+
+    fn document(&mut self, text: &[u8]) -> io::Result<()> {
+        self.length(modules::json_id())?;
+        self.length(modules::STRING_TAG)?;
+        self.string(text)?;
+        self.length(0)
     }
 
     fn elements(&mut self, value: &Value) -> io::Result<()> {

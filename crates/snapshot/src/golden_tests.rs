@@ -87,7 +87,7 @@ fn records_and_their_types_have_these_bytes() {
     assert_eq!(SavedRecords::new(&golden).collect::<Vec<_>>(), records().map(Ok));
     assert_eq!(
         ValueType::ALL.map(ValueType::name),
-        ["string", "list", "set", "hash", "zset", "stream"]
+        ["string", "list", "set", "hash", "zset", "stream", "ReJSON-RL", "MBbloom--"]
     );
 }
 
@@ -98,8 +98,8 @@ fn a_file_and_its_manifest_have_these_bytes() {
     summary.shown.swap(0, 5);
     summary.recovery_metadata = b"opaque".into();
     (summary.flushed[0], summary.flush_due[0]) = (1, Deadline::from_millis(4));
-    let mut writer =
-        BatchWriter::new(Vec::new(), ID, 0, SnapshotCompression::None).expect("in memory");
+    let mut writer = BatchWriter::with_format(3, Vec::new(), ID, 0, SnapshotCompression::None)
+        .expect("in memory");
     writer.write(&bytes(RECORDS)).expect("in memory");
     let file = writer.finish(summary).expect("in memory");
     let [boot, begun, ended] = [1, 2, 3].map(Instant::from_millis);

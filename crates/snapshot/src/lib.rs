@@ -39,10 +39,12 @@ pub use merging::{MergeChoice, RecordPlace};
 pub use record::{SavedItem, SavedRecord, SavedRecords, put_element, saved_elements};
 pub use selection::{LoadSelection, LoadVerdict};
 
-/// The version of the format that is written. Version 3 has the layout of version 2, and adds the
-/// empty key, elements above 512 KiB and the counters of streams.
-pub const FORMAT_VERSION: u32 = 3;
-/// The oldest version that is read. A cluster node writes it until its upgrade is finalized.
+/// The version of the format that is written. All versions have one layout. Version 3 adds the empty key, elements
+/// above 512 KiB and the counters of streams, and version 4 JSON documents and Bloom filters.
+pub const FORMAT_VERSION: u32 = 4;
+/// The version that a cluster node writes until its upgrade from 0.2.0 or 0.3.0 is finalized.
+pub const PREVIOUS_FORMAT_VERSION: u32 = 3;
+/// The oldest version that is read. A cluster node writes it until its upgrade from 0.1.0 is finalized.
 pub const FORMAT_VERSION_MIN: u32 = 2;
 
 /// Why a file cannot be used. Its text continues a sentence that begins with the file's name.

@@ -137,7 +137,7 @@ fn foreign_newer_and_exchanged_files_are_told_apart() {
     SavedRecord::deletion(Key { database: Database::FIRST, bytes: b"k" }).put(&mut deletion);
     let (bytes, file) = write(&[deletion.clone(), deletion.repeat(2)], SnapshotCompression::None);
     assert_eq!(read(&b"REDIS0011".repeat(9), &file), Err(SnapshotFault::Foreign));
-    assert_eq!(read(&flipped(&bytes, 8, 3), &file), Err(SnapshotFault::OtherVersion(0)));
+    assert_eq!(read(&flipped(&bytes, 8, 4), &file), Err(SnapshotFault::OtherVersion(0)));
     assert_eq!(read(&flipped(&bytes, 12, 1), &file), Err(SnapshotFault::Misplaced));
     assert_eq!(
         read(&write(&[deletion], SnapshotCompression::None).0, &file),

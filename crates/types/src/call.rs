@@ -77,8 +77,8 @@ impl<'b> Call<'b> {
     pub fn may_fail_midway(&self) -> bool {
         use KeyCommand::*;
         let arguments_of_one = match self.function {
-            SAdd => 1,
-            HSet | HMSet | ZAdd => 2,
+            SAdd | BloomMAdd => 1,
+            HSet | HMSet | ZAdd | BloomInsert => 2,
             GeoAdd | HSetEx | HGetEx | HExpire | HPExpire | HExpireAt | HPExpireAt => 3,
             _ => return false,
         };
@@ -179,6 +179,8 @@ impl KeyCommand {
             96..128 => ValueType::Set,
             128..192 => ValueType::SortedSet,
             230..256 => ValueType::Stream,
+            256..288 => ValueType::Json,
+            288..304 => ValueType::Bloom,
             _ => ValueType::String,
         }
     }
@@ -492,6 +494,8 @@ functions! {
     RenameFrom = 195, Write, FREES;
     /// Stores the item that `RenameFrom` has removed, in the same transaction and shard.
     RenameTo = 196, Write, FREES;
+    /// Takes from a rate limit, if that allows it.
+    Throttle = 197, Write;
     /// Runs a [program](crate::program::ProgramCall::of_step), as a step of a transaction in a cluster.
     Program = 200, Write;
     /// Runs a script or function, as a step of a transaction in a cluster.
@@ -540,6 +544,78 @@ functions! {
     XInfoConsumers = 250, Read, MANY;
     /// Sets the last id and the counters of a stream.
     XSetId = 251, Write;
+    /// Adds rows to a JSON document as they were saved.
+    JsonLoad = 256, Write;
+    /// Stores a value at a path.
+    JsonSet = 257, Write, SHORT;
+    /// Replies as `JsonSet` would, and changes nothing.
+    JsonTrySet = 258, Read;
+    /// Merges a patch into the values at a path.
+    JsonMerge = 259, Write, SHORT;
+    /// Removes the values at a path.
+    JsonDel = 260, Write, SHORT | FREES;
+    /// Empties the values at a path.
+    JsonClear = 261, Write, SHORT | FREES;
+    /// Returns the values at some paths.
+    JsonGet = 262, Read;
+    /// Returns the values at a path, or null if a legacy path has none.
+    JsonGetOrNull = 263, Read;
+    /// Returns the kinds of the values at a path.
+    JsonType = 264, Read;
+    /// Returns the values at a path as RESP.
+    JsonResp = 265, Read;
+    /// Returns the sizes of the values at a path.
+    JsonMemory = 266, Read;
+    /// Negates the booleans at a path.
+    JsonToggle = 267, Write;
+    /// Adds to the numbers at a path.
+    JsonNumIncrBy = 268, Write;
+    /// Multiplies the numbers at a path.
+    JsonNumMultBy = 269, Write;
+    /// Appends to the strings at a path.
+    JsonStrAppend = 270, Write;
+    /// Returns the lengths of the strings at a path.
+    JsonStrLen = 271, Read;
+    /// Appends to the arrays at a path.
+    JsonArrAppend = 272, Write;
+    /// Inserts into the arrays at a path.
+    JsonArrInsert = 273, Write;
+    /// Takes an element from the arrays at a path.
+    JsonArrPop = 274, Write, FREES;
+    /// Removes all but a part of the arrays at a path.
+    JsonArrTrim = 275, Write, FREES;
+    /// Finds a value in the arrays at a path.
+    JsonArrIndex = 276, Read;
+    /// Returns the lengths of the arrays at a path.
+    JsonArrLen = 277, Read;
+    /// Returns the names in the objects at a path.
+    JsonObjKeys = 278, Read;
+    /// Returns the numbers of members of the objects at a path.
+    JsonObjLen = 279, Read;
+    /// Adds rows to a Bloom filter as they were saved.
+    BloomLoad = 288, Write;
+    /// Creates a Bloom filter.
+    BloomReserve = 289, Write, SHORT;
+    /// Adds an item to a Bloom filter.
+    BloomAdd = 290, Write, SHORT;
+    /// Adds items to a Bloom filter.
+    BloomMAdd = 291, Write;
+    /// Adds items to a Bloom filter, with options for creating it.
+    BloomInsert = 292, Write;
+    /// Returns whether a Bloom filter may have an item.
+    BloomExists = 293, Read;
+    /// Returns which items a Bloom filter may have.
+    BloomMExists = 294, Read;
+    /// Returns how many items a Bloom filter has taken.
+    BloomCard = 295, Read;
+    /// Describes a Bloom filter.
+    BloomInfo = 296, Read;
+}
+
+/// Whether the path of a JSON command lacks the `$` of JSONPath. The command then replies for one match, instead of
+/// listing a result for each.
+pub fn is_legacy_path(path: &[u8]) -> bool {
+    !matches!(path, [b'$'] | [b'$', b'.' | b'[' | b' ' | b'\t' | b'\r' | b'\n', ..])
 }
 
 /// How the bits of several values are combined.

@@ -183,6 +183,10 @@ categories! {
     HYPERLOGLOG "hyperloglog" = 18;
     /// Runs or manages scripts and functions.
     SCRIPTING "scripting" = 21;
+    /// Works on JSON documents.
+    JSON "json" = 25;
+    /// Works on Bloom filters.
+    BLOOM "bloom" = 26;
 }
 
 impl Categories {

@@ -4,7 +4,7 @@
 //! Hello world:rl1:00000007:0123456789abcdef
 //!             |   |        XXH3 of everything before its colon
 //!             |   client flags of memcached, or the type of a collection
-//!             rl1 for a string, rl3 for a stream, rl2 for another collection
+//!             rl1 for a string, rl3 for a stream, rl4 for JSON or a Bloom filter, rl2 for another collection
 //! ```
 //!
 //! The trailer is text, so it survives wherever the value does. The value of a collection is the
@@ -33,6 +33,7 @@ fn tail<'v>(parts: impl Iterator<Item = &'v [u8]>, kind: Dumped) -> String {
     let head = match kind {
         Dumped::Collection(ValueType::Stream) => format!(":rl3:{:08x}", ValueType::Stream as u8),
         Dumped::String(flags) => format!(":rl1:{flags:08x}"),
+        Dumped::Collection(it) if it.is_of_module() => format!(":rl4:{:08x}", it as u8),
         Dumped::Collection(value_type) => format!(":rl2:{:08x}", value_type as u8),
     };
     with_checksum(parts, &head)
@@ -63,6 +64,17 @@ pub fn is_string(payload: &[u8]) -> bool {
     payload.last_chunk::<TAIL_BYTES>().is_some_and(|tail| tail.starts_with(b":rl1"))
 }
 
+/// Whether `payload` claims to be the dump of [a module's type](ValueType::is_of_module), from Ringlane or from Redis.
+pub fn is_of_module(payload: &[u8]) -> bool {
+    const REDIS_MODULE: u8 = 7;
+    match payload.last_chunk::<TAIL_BYTES>().map(|tail| &tail[..]) {
+        Some([b':', b'r', b'l', version, ..]) if payload.iter().nth_back(8) != Some(&0) => {
+            *version == b'4'
+        }
+        _ => payload.first() == Some(&REDIS_MODULE),
+    }
+}
+
 /// Returns the value in `payload`; `None` if `payload` is not a valid dump.
 pub fn read(payload: &[u8]) -> Option<(&[u8], Dumped)> {
     let at = payload.len().checked_sub(TAIL_BYTES)?;
@@ -72,7 +84,8 @@ pub fn read(payload: &[u8]) -> Option<(&[u8], Dumped)> {
         true => Dumped::String(number),
         false => Dumped::Collection(*ValueType::ALL.get(number as usize).filter(|_| number > 0)?),
     };
-    let expected = match found.starts_with(b":rl2") {
+    let expected = match kind == Dumped::Collection(ValueType::Stream) && found.starts_with(b":rl2")
+    {
         true => with_checksum([value].into_iter(), &format!(":rl2:{number:08x}")),
         false => tail([value].into_iter(), kind),
     };

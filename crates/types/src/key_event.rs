@@ -164,6 +164,34 @@ events! {
     XAddAndTrim = "xadd", 't';
     /// Hash fields were set with an expiry time.
     HSetAndExpire = "hset", 'h';
+    /// A value of a JSON document was stored.
+    JsonSet = "json.set", 'd';
+    /// A patch was merged into a JSON document.
+    JsonMerge = "json.merge", 'd';
+    /// Values were removed from a JSON document.
+    JsonDel = "json.del", 'd';
+    /// Values of a JSON document were emptied.
+    JsonClear = "json.clear", 'd';
+    /// Booleans of a JSON document were negated.
+    JsonToggle = "json.toggle", 'd';
+    /// Numbers of a JSON document were incremented.
+    JsonNumIncrBy = "json.numincrby", 'd';
+    /// Numbers of a JSON document were multiplied.
+    JsonNumMultBy = "json.nummultby", 'd';
+    /// Strings of a JSON document were extended.
+    JsonStrAppend = "json.strappend", 'd';
+    /// Arrays of a JSON document were extended.
+    JsonArrAppend = "json.arrappend", 'd';
+    /// Elements were inserted into arrays of a JSON document.
+    JsonArrInsert = "json.arrinsert", 'd';
+    /// Elements were popped from arrays of a JSON document.
+    JsonArrPop = "json.arrpop", 'd';
+    /// Arrays of a JSON document were trimmed.
+    JsonArrTrim = "json.arrtrim", 'd';
+    /// A Bloom filter was created.
+    BloomReserve = "bloom.reserve", 'd';
+    /// Items were added to a Bloom filter.
+    BloomAdd = "bloom.add", 'd';
 }
 
 impl KeyEvent {
@@ -221,9 +249,32 @@ impl KeyEvent {
                 KeyCommand::ZRemRangeByRank => Self::ZRemRangeByRank,
                 KeyCommand::ZRemRangeByScore => Self::ZRemRangeByScore,
                 KeyCommand::ZRemRangeByLex => Self::ZRemRangeByLex,
-                _ => Self::Set,
+                other => Self::of_module(other),
             },
             Operation::Get(get) if get.vivify.is_none() => Self::Expire,
+            _ => Self::Set,
+        }
+    }
+
+    /// The event of a command on a JSON document or a Bloom filter, and `set` for any other.
+    fn of_module(function: KeyCommand) -> Self {
+        match function {
+            KeyCommand::JsonSet => Self::JsonSet,
+            KeyCommand::JsonMerge => Self::JsonMerge,
+            KeyCommand::JsonDel => Self::JsonDel,
+            KeyCommand::JsonClear => Self::JsonClear,
+            KeyCommand::JsonToggle => Self::JsonToggle,
+            KeyCommand::JsonNumIncrBy => Self::JsonNumIncrBy,
+            KeyCommand::JsonNumMultBy => Self::JsonNumMultBy,
+            KeyCommand::JsonStrAppend => Self::JsonStrAppend,
+            KeyCommand::JsonArrAppend => Self::JsonArrAppend,
+            KeyCommand::JsonArrInsert => Self::JsonArrInsert,
+            KeyCommand::JsonArrPop => Self::JsonArrPop,
+            KeyCommand::JsonArrTrim => Self::JsonArrTrim,
+            KeyCommand::BloomReserve => Self::BloomReserve,
+            KeyCommand::BloomAdd | KeyCommand::BloomMAdd | KeyCommand::BloomInsert => {
+                Self::BloomAdd
+            }
             _ => Self::Set,
         }
     }
@@ -236,7 +287,7 @@ impl KeyEvent {
             MoveTo => KeyChange::only(MoveFrom),
             Expire => KeyChange::only(Expired),
             LPop | RPop | LRem | LTrim | HDel | HExpired | SRem | SPop | ZRem | ZPopMin
-            | ZPopMax | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex => {
+            | ZPopMax | ZRemRangeByRank | ZRemRangeByScore | ZRemRangeByLex | JsonDel => {
                 KeyChange { is_emptied: true, ..KeyChange::only(self) }
             }
             _ => KeyChange::only(Deleted),
@@ -303,8 +354,7 @@ impl KeyChange {
     }
 }
 
-/// The letters of `notify-keyspace-events`, in the order in which Redis prints them. The letter for
-/// modules has no events here.
+/// The letters of `notify-keyspace-events`, in the order in which Redis prints them.
 const LETTERS: &str = "g$lshzxetdnKE";
 /// The number of leading letters that `A` stands for.
 const ALL_LETTERS: u32 = 10;
@@ -351,7 +401,7 @@ impl KeyspaceEvents {
 
     /// Whether commands cause notifications, and not only expiry and eviction.
     pub fn concern_commands(self) -> bool {
-        let unasked = ['x', 'e', 'd'].into_iter().filter_map(bit).sum::<u16>();
+        let unasked = ['x', 'e'].into_iter().filter_map(bit).sum::<u16>();
         Self(self.0 & !unasked).are_enabled()
     }
 }

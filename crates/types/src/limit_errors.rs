@@ -25,6 +25,9 @@ pub const MANY_VERTICES: &str = "ERR a polygon has at most 4096 vertices";
 pub const NOT_IN_CLUSTER: &str = "ERR in a cluster a script cannot call commands about all keys or \
     all subscribers: send the command from the client; nothing was performed";
 pub const COMPLEX_PATTERN: &str = "ERR the pattern is too complex";
+pub const COMPLEX_PATH: &str = "ERR the JSON path is too complex, or matches too many values";
+pub const CONFLICTING_PATHS: &str =
+    "ERR a path of JSON.MSET no longer fits after an earlier one: nothing was performed";
 
 const MESSAGES: &[&str] = &[
     LONG_VALUE,
@@ -38,6 +41,8 @@ const MESSAGES: &[&str] = &[
     MANY_VERTICES,
     NOT_IN_CLUSTER,
     COMPLEX_PATTERN,
+    COMPLEX_PATH,
+    CONFLICTING_PATHS,
 ];
 
 pub const LONG_DUMP_ELEMENT: &[u8] =

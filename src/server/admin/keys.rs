@@ -17,6 +17,7 @@ use super::reports::{json_response, wanted_key};
 use ringlane_admin::http::{HttpRequest, HttpResponse, HttpStatus, Method};
 use ringlane_metrics::stats::url_encoded;
 use ringlane_protocol::resp::RedisReply;
+use ringlane_types::ValueType;
 use ringlane_types::users::User;
 
 /// Maximum bytes returned of a value; the rest is not fetched.
@@ -25,6 +26,9 @@ const VALUE_BYTES_MAX: usize = 16 << 10;
 const ROWS_MAX: usize = 50;
 /// The `COUNT` of the `SCAN` that one `/keys` request runs.
 const KEYS_AT_ONCE: &[u8] = b"200";
+
+const JSON: &str = ValueType::Json.name();
+const BLOOM: &str = ValueType::Bloom.name();
 
 /// A page of the key browser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,22 +109,34 @@ async fn render(internal_client: &mut InternalClient, key: &[u8]) -> Result<Valu
     let kind = internal_client.ask(&[b"TYPE", key]).await?;
     let kind = String::from_utf8_lossy(kind.bytes());
     let mut page = json!({ "key": url_encoded(key), "type": kind });
-    let (unit, length) = match &*kind {
-        "string" => ("bytes", "STRLEN"),
-        "list" => ("elements", "LLEN"),
-        "set" => ("elements", "SCARD"),
-        "hash" => ("elements", "HLEN"),
-        "stream" => ("elements", "XLEN"),
-        "zset" => ("elements", "ZCARD"),
+    let (unit, length): (_, &[&[u8]]) = match &*kind {
+        "string" => ("bytes", &[b"STRLEN", key]),
+        "list" => ("elements", &[b"LLEN", key]),
+        "set" => ("elements", &[b"SCARD", key]),
+        "hash" => ("elements", &[b"HLEN", key]),
+        "stream" => ("elements", &[b"XLEN", key]),
+        "zset" => ("elements", &[b"ZCARD", key]),
+        JSON => ("bytes", &[b"JSON.DEBUG", b"MEMORY", key]),
+        BLOOM => ("elements", &[b"BF.CARD", key]),
         _ => return Ok(page),
     };
-    page[unit] = internal_client.ask(&[length.as_bytes(), key]).await?.number().into();
+    page[unit] = internal_client.ask(length).await?.number().into();
     page["ttl_ms"] =
         internal_client.ask(&[b"PTTL", key]).await?.number().filter(|ttl| *ttl >= 0).into();
     if kind == "string" {
         let last = (VALUE_BYTES_MAX - 1).to_string();
         let value = internal_client.ask(&[b"GETRANGE", key, b"0", last.as_bytes()]).await?;
         page["value_base64"] = Base64::encode_string(value.bytes()).into();
+    } else if kind == JSON {
+        match internal_client.ask(&[b"JSON.GET", key]).await {
+            Ok(text) => {
+                let text = text.bytes();
+                page["bytes"] = text.len().into();
+                let start = &text[..text.len().min(VALUE_BYTES_MAX)];
+                page["value_base64"] = Base64::encode_string(start).into();
+            }
+            Err(refusal) => page["rows_error"] = refusal.body.trim_end().into(),
+        }
     } else {
         // The facts above stay useful if the elements are too long, or forbidden to this user.
         match elements(internal_client, &kind, key).await {
@@ -131,7 +147,7 @@ async fn render(internal_client: &mut InternalClient, key: &[u8]) -> Result<Valu
     Ok(page)
 }
 
-/// The first elements of a collection, each as a row of percent-encoded cells.
+/// The first elements of a collection, or the properties of a Bloom filter, each as a row of percent-encoded cells.
 async fn elements(
     internal_client: &mut InternalClient,
     kind: &str,
@@ -144,6 +160,7 @@ async fn elements(
         "set" => (&[b"SSCAN", key, b"0", b"COUNT", count], 1),
         "hash" => (&[b"HSCAN", key, b"0", b"COUNT", count], 2),
         "zset" => (&[b"ZRANGE", key, b"0", last, b"WITHSCORES"], 2),
+        BLOOM => (&[b"BF.INFO", key], 2),
         _ => (&[b"XRANGE", key, b"-", b"+", b"COUNT", count], 1),
     };
     let reply = internal_client.ask(command).await?;
@@ -151,7 +168,10 @@ async fn elements(
         [_cursor, items] if command[0].ends_with(b"SCAN") => items.list(),
         items => items,
     };
-    let cell = |item: &RedisReply| url_encoded(item.bytes());
+    let cell = |item: &RedisReply| match item {
+        RedisReply::Number(number) => number.to_string(),
+        _ => url_encoded(item.bytes()),
+    };
     let row = |items: &[RedisReply]| -> Value {
         match items[0].list() {
             [id, fields] => std::iter::once(id).chain(fields.list()).map(cell).collect(),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter};
 use crate::server::node::Node;
-use ringlane_cluster_types::link::STORE_VERSION;
+use ringlane_cluster_types::link::MODULES_VERSION;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_config::Fsync;
 use ringlane_journal::{JournalLayout, JournalRecovery, JournalReplay};
@@ -284,7 +284,7 @@ fn is_adoptable(manifest: &SnapshotManifest) -> bool {
 fn adopt(manifest: &mut SnapshotManifest, node_id: &str, is_store: bool) {
     let mut metadata = RecoveryMetadata::of_founder(manifest.id, node_id, manifest.begun);
     if is_store {
-        metadata.link_version = STORE_VERSION;
+        metadata.link_version = MODULES_VERSION;
     }
     let next_version = manifest.files.iter().map(|it| it.summary.next_version).fold(0, u64::max);
     let first = &mut manifest.files[0].summary;

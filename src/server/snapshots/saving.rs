@@ -12,6 +12,7 @@ use super::core::Order;
 use super::replicated::{ReplicaSnapshot, is_backup, receive};
 use super::unsaved::Unsaved;
 use super::{LOOK_EVERY, SnapshotWriter, pending_flush, shared};
+use crate::server::node::Formats;
 use crate::server::node::Node;
 use crate::server::scripts;
 use ringlane_engine::SaveStart;
@@ -19,7 +20,8 @@ use ringlane_journal::{RenameGate, RenameGuard};
 use ringlane_metrics::faults::Fault;
 use ringlane_replication::shared::Pause;
 use ringlane_snapshot::{
-    BatchWriter, CoreFile, FORMAT_VERSION, FORMAT_VERSION_MIN, SnapshotManifest, SnapshotOrigin,
+    BatchWriter, CoreFile, FORMAT_VERSION, FORMAT_VERSION_MIN, PREVIOUS_FORMAT_VERSION,
+    SnapshotManifest, SnapshotOrigin,
 };
 use ringlane_sys::direct_file::DirectWriter;
 use ringlane_sys::random::random_seed;
@@ -110,8 +112,11 @@ impl SnapshotWriter {
         let Occasion { is_final, is_outdated } = occasion;
         let _saving = self.orders.lock();
         let (id, begun, path) = (random_seed(), node.clock.now(), self.directory.begin()?);
-        let format =
-            || if node.writes_current_formats() { FORMAT_VERSION } else { FORMAT_VERSION_MIN };
+        let format = || match node.formats() {
+            Formats::Current => FORMAT_VERSION,
+            Formats::ReplicatedLog | Formats::Quorums => PREVIOUS_FORMAT_VERSION,
+            Formats::First => FORMAT_VERSION_MIN,
+        };
         let open = |core: usize| {
             let file = directory::create(&path.join(directory::core_file(core)))?;
             let file = DirectWriter::new(file);

@@ -8,7 +8,6 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use ringlane_cluster_types::link;
 use ringlane_cluster_types::recovery_metadata::RecoveryMetadata;
 use ringlane_engine::Engine;
 use ringlane_types::time::Instant;
@@ -157,12 +156,6 @@ impl Recovered {
         let mut state = self.state();
         state.raise_link_version(None);
         state.recovery_metadata.take()
-    }
-
-    /// Whether the loaded data, or a roster such as the one with the `agreed` link version, has
-    /// shown that the cluster's upgrade is finalized.
-    pub(crate) fn is_finalized(&self, agreed: Option<u16>) -> bool {
-        self.link_version(agreed) >= link::VERSION
     }
 
     /// The highest link version of the loaded data and of all rosters, including the `agreed` one.

@@ -39,6 +39,11 @@ function read.stream()
     end
     return all
 end
+read['ReJSON-RL'] = function()
+    local text = call('JSON.GET', key)
+    return #text > 600 and redis.sha1hex(text) or text
+end
+read['MBbloom--'] = function() return {call('BF.INFO', key), redis.sha1hex(call('DUMP', key))} end
 local kind = call('TYPE', key).ok
 return read[kind] and cjson.encode{kind, expiry(call('PEXPIRETIME', key)), read[kind]()}";
 

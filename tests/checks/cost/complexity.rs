@@ -31,7 +31,7 @@ const RULES: &[Rule] = &[
         dimension: Value,
         meters: &[Instructions],
         commands: "BITCOUNT BITPOS DIGEST SET+IFDEQ SET+IFDNE DELEX+IFDEQ DELEX+IFDNE DEL UNLINK \
-            LINSERT LPOS LREM XPENDING+IDLE XGROUP|DESTROY",
+            LINSERT LPOS LREM XPENDING+IDLE XGROUP|DESTROY JSON.ARRINDEX",
     },
     // They return a whole value, or compute their reply from whole values.
     // A `GEO` search is linear in the points of its area, of which a larger key has more.
@@ -58,7 +58,7 @@ const RULES: &[Rule] = &[
         meters: &[Instructions, Logged, Replicated],
         commands: "GETRANGE SUBSTR LRANGE LTRIM ZRANGE ZRANGEBYSCORE ZRANGEBYLEX ZREVRANGE \
             ZREVRANGEBYSCORE ZREVRANGEBYLEX ZRANGESTORE ZREMRANGEBYRANK ZREMRANGEBYSCORE \
-            ZREMRANGEBYLEX XADD XTRIM XRANGE XREVRANGE XREAD XREADGROUP XAUTOCLAIM",
+            ZREMRANGEBYLEX XADD XTRIM XRANGE XREVRANGE XREAD XREADGROUP XAUTOCLAIM JSON.ARRTRIM",
     },
     // They visit each consumer, group or subscriber.
     Rule {

@@ -208,8 +208,12 @@ impl Fixture {
             KeyType::Hash => "HLEN",
             KeyType::SortedSet | KeyType::Geo => "ZCARD",
             KeyType::Stream => "XLEN",
+            KeyType::Json => "JSON.ARRLEN",
+            KeyType::Bloom => "BF.CARD",
         };
-        let replies = self.client.call(&mut self.simulation, &[vec![name, key]]).unwrap();
+        let path = if key_type == KeyType::Json { " .array" } else { "" };
+        let command = words(&format!("{name} {key}{path}"));
+        let replies = self.client.call(&mut self.simulation, &[command]).unwrap();
         replies[0].number().unwrap_or(0) as usize
     }
 

@@ -229,7 +229,7 @@ impl Probe {
     /// Moves the number in a member, field, score or id to the anchor.
     fn element(&self, word: &str, elements: usize) -> String {
         let (prefix, rest) = word.split_at(word.find(char::is_numeric).expect("it has a number"));
-        let (digits, suffix) = rest.split_at(rest.find(['x', '-']).unwrap_or(rest.len()));
+        let (digits, suffix) = rest.split_at(rest.find(['x', '-', ']']).unwrap_or(rest.len()));
         let number: usize = digits.parse().expect("they are digits");
         let is_new_id = number > ELEMENTS;
         let shift = match self.anchor {

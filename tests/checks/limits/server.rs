@@ -78,6 +78,8 @@ impl Server {
             "set" => &["SMEMBERS KEY"],
             "hash" => &["HGETALL KEY"],
             "zset" => &["ZRANGE KEY 0 -1 WITHSCORES"],
+            "ReJSON-RL" => &["JSON.GET KEY"],
+            "MBbloom--" => &["DUMP KEY"],
             _ => &["XRANGE KEY - +", "XINFO GROUPS KEY"],
         })?;
         let length = replies[0].list().len() + replies[0].bytes().len();

@@ -94,7 +94,9 @@ pub fn generate(mode: Mode, random: &mut Random) -> Case<Setup, Step> {
     }
     let is_write = |row: &RespCommand| row.spec().command.categories.contain(Categories::WRITE);
     let has_keys = |row: &RespCommand| row.spec().command.keys != Keys::NONE;
-    let rows = RespCommand::ALL.iter().copied().filter(is_write).filter(has_keys).collect();
+    let rows = RespCommand::ALL.iter().copied().filter(is_write).filter(has_keys);
+    // A rate limit stores its server's time, which differs from that of the reference.
+    let rows = rows.filter(|row| *row != RespCommand::Throttle).collect();
     let mut planner = Planner { mode, random, rows, steps: Vec::new() };
     planner.history();
     planner.ending();

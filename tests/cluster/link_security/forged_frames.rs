@@ -9,7 +9,7 @@ use std::time::Duration;
 use ringlane::config::ClusterConfig;
 use ringlane_cluster::handshake::{HEAD_BYTES, Handshake, HandshakeError, HandshakeRefusal, Party};
 use ringlane_cluster_types::identity::{Boot, Identity, NodeKey};
-use ringlane_cluster_types::link::{ClientEndpoint, Peer, VERSION};
+use ringlane_cluster_types::link::{ClientEndpoint, MODULES_VERSION, Peer};
 use ringlane_harness::Client;
 use ringlane_harness::Receive;
 use ringlane_harness::cluster::Node;
@@ -60,7 +60,7 @@ impl Outsider {
         [1, 1 << 60, 0, 7].into_iter().for_each(|field| bytes.put_u64(field));
         body(&mut bytes);
         // The trailer of a node without a cluster.
-        [0, VERSION].into_iter().for_each(|field| bytes.put_u16(field));
+        [0, MODULES_VERSION].into_iter().for_each(|field| bytes.put_u16(field));
         bytes.put(&[0; 9]);
         bytes.put(b"\xffRLtrai\xff");
         self.sent += bytes.len();
@@ -169,7 +169,7 @@ fn an_outsider_has_no_link_with_a_node_without_a_key() {
         hash_seed: 1,
         frame_bytes_max: 9 << 20,
         clients: ClientEndpoint::default(),
-        link_version: VERSION,
+        link_version: MODULES_VERSION,
         affiliation: Default::default(),
         terms: ClusterConfig::new(node.cluster_address()).terms(),
         key: None,

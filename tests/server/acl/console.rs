@@ -195,6 +195,16 @@ fn a_key_is_shown_with_its_type_size_ttl_and_first_bytes() {
 }
 
 #[test]
+fn a_document_is_shown_as_text_and_a_filter_by_its_properties() {
+    let console = Console::start();
+    assert_eq!(console.0.redis("root", "JSON.SET document $ [1], BF.ADD filter a"), "+OK :1");
+    let page = console.json("root", "GET /key?key=document");
+    assert_eq!((&page["bytes"], &page["value_base64"]), (&json!(3), &json!("WzFd")));
+    let page = console.json("root", "GET /key?key=filter");
+    assert_eq!((&page["elements"], &page["rows"][0]), (&json!(1), &json!(["Capacity", "100"])));
+}
+
+#[test]
 fn the_key_browser_has_the_rights_of_its_user_at_any_node() {
     let admin = format!("127.0.0.1:{}", free_port());
     let [scene, _other] = Scene::cluster(&["--admin", &admin]);

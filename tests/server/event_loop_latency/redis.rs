@@ -124,6 +124,44 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         GeoRadiusRo => &[(FEW, "GEORADIUS_RO ranking 0 0 30000 km WITHDIST")],
         GeoRadiusByMember => &[(FEW, "GEORADIUSBYMEMBER ranking member:7 9 km DESC")],
         GeoRadiusByMemberRo => &[(FEW, "GEORADIUSBYMEMBER_RO ranking member:7 9 km")],
+        JsonSet => {
+            &[(FEW, "JSON.SET document $ {document}"), (FLOOD, "JSON.SET document $[7].n 1")]
+        }
+        JsonMSet => &[(FEW, "JSON.MSET new $ {document}")],
+        JsonMerge => &[(FEW, "JSON.MERGE document $[7].n {document}")],
+        JsonGet => &[(FEW, "JSON.GET document INDENT - $"), (FEW, "JSON.GET document $..[?@.n<0]")],
+        JsonMGet => &[(FEW, "JSON.MGET document $"), (1, "JSON.MGET {keys} $")],
+        JsonDel => &[(1, "JSON.DEL document $..n")],
+        JsonForget => &[(1, "JSON.FORGET document")],
+        JsonClear => &[(1, "JSON.CLEAR document $[*]")],
+        JsonType => &[(FEW, "JSON.TYPE document $..*")],
+        JsonResp => &[(FEW, "JSON.RESP document")],
+        JsonToggle => &[(FLOOD, "JSON.TOGGLE document $[7].flag")],
+        JsonNumIncrBy => &[(FEW, "JSON.NUMINCRBY document $..n 1")],
+        JsonNumMultBy => &[(FLOOD, "JSON.NUMMULTBY document $[7].n 1")],
+        JsonStrAppend => &[(FLOOD, "JSON.STRAPPEND document $[7].text \"x\"")],
+        JsonStrLen => &[(FEW, "JSON.STRLEN document $..text")],
+        JsonArrAppend => &[(FEW, "JSON.ARRAPPEND document $ {numbers}")],
+        JsonArrInsert => &[(FLOOD, "JSON.ARRINSERT document $ 7 1")],
+        JsonArrPop => &[(FLOOD, "JSON.ARRPOP document $ 7")],
+        JsonArrTrim => &[(1, "JSON.ARRTRIM document $ 7 8")],
+        JsonArrIndex => &[(FEW, "JSON.ARRINDEX document $ 7")],
+        JsonArrLen => &[(FLOOD, "JSON.ARRLEN document")],
+        JsonObjKeys => &[(FEW, "JSON.OBJKEYS document $[*]")],
+        JsonObjLen => &[(FEW, "JSON.OBJLEN document $[*]")],
+        JsonDebug => &[(FLOOD, "JSON.DEBUG")],
+        JsonDebugMemory => &[(FEW, "JSON.DEBUG MEMORY document")],
+        JsonDebugHelp => &[(FLOOD, "JSON.DEBUG HELP")],
+        BloomReserve => &[(1, "BF.RESERVE new 0.01 10000000")],
+        BloomAdd => &[(FLOOD, "BF.ADD new x"), (FEW, "BF.ADD new {value}")],
+        BloomMAdd => &[(FEW, "BF.MADD new {members}")],
+        BloomInsert => &[(FEW, "BF.INSERT new CAPACITY 10000000 ITEMS {members}")],
+        BloomExists => &[(FLOOD, "BF.EXISTS filter x")],
+        BloomMExists => &[(FEW, "BF.MEXISTS filter {members}")],
+        BloomCard => &[(FLOOD, "BF.CARD filter")],
+        BloomInfo => &[(FLOOD, "BF.INFO filter")],
+        Throttle => &[(FLOOD, "CL.THROTTLE new 100 100 1"), (LONG, "CL.THROTTLE {key} 1 1 1")],
+        Rm => &[(FEW, "RM 0 COUNT 1000000"), (FEW, "RM 0 MATCH {pattern} COUNT 1000000")],
         Dump => &[(FLOOD, "DUMP a"), (FEW, "DUMP million")],
         // An invalid payload is detected by its hash, which costs as much as for a valid payload.
         Restore => &[(FEW, "RESTORE {key} 0 {value}"), (FEW, "RESTORE new 0 {value}")],
@@ -352,6 +390,10 @@ fn words(word: &str) -> Vec<Vec<u8>> {
         "{value}" => {
             vec![vec![b'v'; 1_000_000]]
         }
+        "{document}" => {
+            let element = |n| format!(r#"{{"n":{n},"flag":true,"text":"{n:064}"}}"#);
+            vec![format!("[{}]", Vec::from_iter((0..10_000).map(element)).join(",")).into()]
+        }
         "{part}" => vec![vec![b'p'; 900 << 10]],
         "{channel}" => vec![vec![b'a'; 500]],
         "{names}" => numbered(200_000, "key:"),
@@ -443,6 +485,8 @@ fn prepare(server: &Server) {
             "SET more {channel}",
             "MSET {keys}",
             "SET {key} 1",
+            "JSON.SET document $ {document}",
+            "BF.MADD filter {members}",
         ];
         [strings.map(encode).concat(), collections::PREPARED.map(encode).concat()]
     });

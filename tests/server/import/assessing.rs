@@ -255,7 +255,7 @@ fn nothing_is_written_until_the_blocking_directives_are_accepted() {
     }
     assert_eq!(init(&directory, &["--accept", "loadmodule,slaveof"]).0, Some(0));
     let written = fs::read_to_string(directory.join("node/ringlane.toml")).unwrap();
-    assert!(written.contains("# loadmodule: modules are not supported"), "{written}");
+    assert!(written.contains("# loadmodule: JSON, Bloom filters and"), "{written}");
 }
 
 #[test]

@@ -212,7 +212,7 @@ fn progress(begun: &Cluster, now: &Cluster) -> String {
     let is_on_roster = now.members.get(own).is_some_and(|me| me["roster"] != "none");
     let complete = if is_on_roster { 0 } else { complete };
     // With several groups, their leaders send the copies.
-    if number(now, "link_version") == 19 {
+    if ringlane_cluster_types::link::has_groups(number(now, "link_version") as u16) {
         return format!("{complete} of {count} nodes are in sync");
     }
     format!(

@@ -19,20 +19,20 @@ use ringlane_config::values::{UnitDuration, printable};
 /// Longest value that is read from standard input; no node takes a longer one.
 const VALUE_BYTES_MAX: u64 = 1 << 30;
 /// About how many keys one SCAN looks at.
-const KEYS_AT_ONCE: &[u8] = b"1000";
+pub(super) const KEYS_AT_ONCE: &[u8] = b"1000";
 
 /// One key of a node.
 #[derive(Args, Debug)]
 pub struct KeyArguments {
     /// The key
     #[arg(allow_negative_numbers = true)]
-    key: OsString,
+    pub(super) key: OsString,
     /// The key is percent-encoded, as in the output of all commands
     #[arg(long)]
-    encoded: bool,
+    pub(super) encoded: bool,
     /// The database
     #[arg(long, value_name = "NUMBER", default_value = "0", value_parser = database)]
-    db: u8,
+    pub(super) db: u8,
     #[command(flatten)]
     pub(super) node: NodeArguments,
 }
@@ -66,7 +66,7 @@ pub struct ListArguments {
     pub(super) node: NodeArguments,
 }
 
-fn database(text: &str) -> Result<u8, &'static str> {
+pub(super) fn database(text: &str) -> Result<u8, &'static str> {
     text.parse().map_err(|_| "is not a database: use its number, such as 0")
 }
 
@@ -217,7 +217,7 @@ pub(super) fn list(arguments: &ListArguments) -> Outcome {
 }
 
 /// The next cursor, and some keys, percent-encoded.
-fn scan(
+pub(super) fn scan(
     node_client: &mut NodeClient<'_>,
     cursor: &str,
     pattern: &[u8],

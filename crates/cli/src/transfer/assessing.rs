@@ -144,7 +144,8 @@ fn add_gaps(surveys: &[&Survey], scan: &mut KeyScan, report: &mut Report) {
         scan.add_gap(format!("the Redis Cluster has more keys: add {}", urls.join(" ")));
     }
     for module in surveys.iter().flat_map(|it| it.modules()) {
-        let text = "Ringlane has no modules; its commands and keys are blocking if they are in use";
+        let text =
+            "Ringlane lacks this module; its commands and keys are blocking if they are in use";
         report.differs(Topic::Module, module, text);
     }
 }

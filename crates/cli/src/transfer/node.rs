@@ -184,7 +184,7 @@ fn adding_command(item: &Item) -> Option<&'static [u8]> {
         ValueType::Set => Some(b"SADD"),
         ValueType::Hash => Some(b"HSET"),
         ValueType::SortedSet => Some(b"ZADD"),
-        ValueType::String | ValueType::Stream => None,
+        ValueType::String | ValueType::Stream | ValueType::Json | ValueType::Bloom => None,
     }
 }
 

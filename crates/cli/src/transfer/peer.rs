@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::{Fate, Item, expansion_max, wall_time};
 use crate::client::resp::{self, Pipelined};
 use crate::client::{Port, RedisReply, Wire};
-use ringlane_rdb::{Field, RdbFault, Value, read_payload};
+use ringlane_rdb::{BINARY_JSON, Field, RdbFault, Value, read_payload};
 use ringlane_types::ValueType;
 use ringlane_types::dump::{self, Dumped};
 use ringlane_types::key::KeyBuf;
@@ -73,6 +73,7 @@ pub(super) fn items<T>(
             [RedisReply::Nothing, _] => Ok(reduce(Err(Fate::Gone))),
             [RedisReply::Bytes(payload), ttl] => match undumped(payload) {
                 Ok(value) => Ok(reduce(item(key, value, (ttl, now)))),
+                Err(RdbFault::Unsupported(why)) if why == BINARY_JSON => Err((key, why)),
                 Err(RdbFault::Unsupported(why)) => Ok(reduce(Err(Fate::LeftOut(why)))),
                 Err(fault) => Err((key, fault.to_string())),
             },
@@ -139,6 +140,12 @@ fn paged(wire: &mut Wire, key: KeyBuf, why: &str) -> io::Result<Result<Item, Fat
             Err(Fate::LeftOut("the stream needs a higher --max-item-size on the peer".into()))
         }
         Some(ValueType::Stream) => Err(Fate::LeftOut(format!("a stream needs DUMP: {why}"))),
+        Some(ValueType::Bloom) => Err(Fate::LeftOut(format!("a Bloom filter needs DUMP: {why}"))),
+        Some(ValueType::Json) => match resp::ask(wire, &[b"JSON.GET", &key.bytes])? {
+            RedisReply::Bytes(text) => Value::json(&text).map_err(Fate::LeftOut),
+            RedisReply::Error(why) => Err(Fate::LeftOut(why)),
+            _ => Err(Fate::Gone),
+        },
         Some(ValueType::String) => match resp::ask(wire, &[b"GET", &key.bytes])? {
             RedisReply::Bytes(bytes) => Ok(Value::string(bytes)),
             RedisReply::Error(why) => Err(Fate::LeftOut(why)),

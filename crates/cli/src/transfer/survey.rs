@@ -117,10 +117,12 @@ impl Survey {
         ))
     }
 
-    /// The loaded modules, except those that are built in and have only keys.
+    /// The loaded modules, except those that have only keys, which are judged one by one.
     pub(super) fn modules(&self) -> impl Iterator<Item = &str> {
         let lines = self.info.lines().filter_map(|line| line.strip_prefix("module:name="));
-        lines.filter_map(|it| it.split(',').next()).filter(|it| !matches!(*it, "lua" | "vectorset"))
+        lines.filter_map(|it| it.split(',').next()).filter(|it| {
+            !matches!(*it, "lua" | "vectorset" | "ReJSON" | "json" | "bf" | "redis-cell")
+        })
     }
 
     /// Whether both surveys are of one process, or of one Ringlane cluster.

@@ -16,7 +16,7 @@ use super::{ClusterManager, Known, ManagerEffect, full_restart};
 use crate::roster::Roster;
 use crate::roster_consensus::ConsensusEvent;
 use ringlane_cluster_types::fingerprint::{ClusterFingerprint, GossipRefusal};
-use ringlane_cluster_types::link::GROUPS_VERSION;
+use ringlane_cluster_types::link::{MODULES_VERSION, common_version, has_groups};
 use ringlane_types::time::Instant;
 
 /// The operator's way out, for messages that name missing nodes.
@@ -153,8 +153,11 @@ impl ClusterManager {
         let clock_ahead = || self.is_ahead_of_the_others().then_some(Obstacle::ClockAhead);
         // Coordinators could not use the data of several groups.
         let needs_groups = self.has_left_quorums
-            || self.heritage(now).is_some_and(|it| it.link_version == GROUPS_VERSION);
-        let newer_data = (needs_groups && self.common_link_version() != GROUPS_VERSION)
+            || self.heritage(now).is_some_and(|it| has_groups(it.link_version));
+        let common = self.common_link_version();
+        let needs_modules = self.heritage(now).is_some_and(|it| it.link_version >= MODULES_VERSION);
+        let lacks_groups = needs_groups && !has_groups(common);
+        let newer_data = (lacks_groups || needs_modules && common < MODULES_VERSION)
             .then_some(Obstacle::NewerData);
         bootstrap.obstacle = bootstrap
             .obstacle
@@ -211,7 +214,7 @@ impl ClusterManager {
             None => Roster::initial(member, random),
             Some(heritage) => {
                 // A full restart does not finalize an upgrade.
-                link_version = link_version.min(heritage.link_version);
+                link_version = common_version(link_version, heritage.link_version);
                 self.freshness.horizon = self.freshness.horizon.max(heritage.horizon);
                 self.flush(&heritage.flushed, effects);
                 let own =
@@ -224,8 +227,10 @@ impl ClusterManager {
                 )
             }
         };
-        let roster =
-            roster.at_link_version(if needs_groups { GROUPS_VERSION } else { link_version });
+        if needs_groups && !has_groups(link_version) {
+            link_version = self.common_link_version();
+        }
+        let roster = roster.at_link_version(link_version);
         self.agree(ConsensusEvent::FoundCluster(roster), now, effects);
     }
 

@@ -13,7 +13,7 @@ use crate::message::{MigrationMessage, MigrationStage, NodeMessage};
 use crate::roster::Roster;
 use crate::roster_consensus::ConsensusEvent;
 use ringlane_cluster_types::identity::NodeKey;
-use ringlane_cluster_types::link::GROUPS_VERSION;
+use ringlane_cluster_types::link::has_groups;
 use ringlane_cluster_types::quorum::AgreedQuorums;
 use ringlane_types::time::Instant;
 
@@ -42,9 +42,9 @@ fn common<K>(reports: &BTreeMap<K, MigrationStage>, count: usize) -> MigrationSt
 impl ClusterManager {
     /// Whether this member would leave the coordinators with the upgrade.
     pub(super) fn needs_migration(&self) -> bool {
-        self.settings.membership.link_version == GROUPS_VERSION
+        has_groups(self.settings.membership.link_version)
             && self.is_in_roster()
-            && !self.is_finalized()
+            && self.roster().is_some_and(|roster| !roster.spreads_log())
     }
 
     /// Whether the members are making their replicas equal.

@@ -8,24 +8,28 @@ use core::net::SocketAddr;
 
 use super::{ClusterManager, ManagerEffect, SteeringRefusal};
 use crate::roster::{RosterChange, RosterMember};
+use ringlane_cluster_types::link;
 use ringlane_types::time::Instant;
 
 impl ClusterManager {
     /// The highest link version that this node shares with the node at a gossip address.
     pub fn link_version_with(&self, address: SocketAddr) -> u16 {
-        self.membership.link_version_at(address).min(self.settings.membership.link_version)
+        link::common_version(
+            self.membership.link_version_at(address),
+            self.settings.membership.link_version,
+        )
     }
 
     /// The highest link version of all live nodes, including those that are joining or leaving.
     pub(super) fn common_link_version(&self) -> u16 {
         let versions = self.living().map(|known| self.link_version_with(known.identity.gossip));
-        versions.min().unwrap_or(self.settings.membership.link_version)
+        versions.fold(self.settings.membership.link_version, link::common_version)
     }
 
     /// Whether `member` speaks the roster's link version, or the one that a bootstrap would use.
     pub(super) fn speaks_link_version(&self, member: &RosterMember) -> bool {
         let version = self.link_version_with(member.gossip);
-        self.roster().is_none_or(|roster| version >= roster.link_version())
+        self.roster().is_none_or(|roster| link::speaks(version, roster.link_version()))
     }
 
     /// Whether the roster records the highest link version of this node.

@@ -12,7 +12,7 @@ use super::envelope::Head;
 use crate::affiliation::Affiliation;
 use ringlane_cluster_types::fingerprint::GossipRefusal;
 use ringlane_cluster_types::identity::{Identity, Role};
-use ringlane_cluster_types::link::VERSION_MIN;
+use ringlane_cluster_types::link::{VERSION_MIN, speaks};
 use ringlane_types::time::Instant;
 
 /// A joining node may pick another cluster after this many probe periods of silence.
@@ -93,7 +93,7 @@ impl Membership {
     ) -> Result<(), Rejection> {
         use Affiliation::{Disposable, Provisional};
         let Admission { roster_version, followed, .. } = self.admission;
-        if roster_version.is_some_and(|version| head.trailer.link_version < version) {
+        if roster_version.is_some_and(|version| !speaks(head.trailer.link_version, version)) {
             return Err(Rejection::Refused(GossipRefusal::Version));
         }
         let is_router = self.datagrams.envelope.trailer.role == Role::Router;

@@ -189,8 +189,8 @@ impl Operations {
             |operation: &&Operation| matches!(operation.task.asked.origin, Origin::Node(..));
         let held = |operation: &Operation| operation.task.held_bytes();
         self.lent == 0
-            && self.held_bytes == operations().map(held).sum()
-            && self.forwarded_bytes == operations().filter(is_forwarded).map(held).sum()
+            && self.held_bytes == operations().map(held).sum::<usize>()
+            && self.forwarded_bytes == operations().filter(is_forwarded).map(held).sum::<usize>()
     }
 
     /// Like [`Operations::get`], for a change that holds no more and no fewer bytes.

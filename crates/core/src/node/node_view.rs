@@ -29,7 +29,7 @@ impl NodeView {
     /// Reads the node's clock, and applies its settings to `engine`.
     pub(crate) fn new(node: Arc<SharedNode>, engine: &mut Engine) -> Self {
         let settings = node.settings();
-        let limits = node.config.limits();
+        let limits = node.limits(&node.config);
         let now = node.clock.now();
         let mut view = Self {
             node,
@@ -122,7 +122,7 @@ impl NodeView {
             scripts.set_busy_after(new.scripts.busy_after);
         }
         let (Some(old), Some(cluster)) = (&old.cluster, &new.cluster) else { return };
-        self.limits = Rc::new(new.limits());
+        self.limits = Rc::new(self.node.limits(new));
         let secret = Rc::new(HashSecret::clone(&engine.config().hash_secret));
         if cluster.hot_keys.window != old.hot_keys.window {
             *engine.asked_keys_mut() = HotKeySampler::new(cluster.hot_keys.window, &secret);

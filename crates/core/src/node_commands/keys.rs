@@ -39,6 +39,8 @@ pub(super) struct KeysWalk {
     scan: Option<(KeyCursor, u32)>,
     /// Whether the slices come from a cluster's listers, whose queries name no slots.
     has_listers: bool,
+    /// It is the scan of RM.
+    pub(super) removes: bool,
 }
 
 impl KeysWalk {
@@ -46,23 +48,17 @@ impl KeysWalk {
     pub(super) fn some(database: Database, scan: Scan<'_>, slots: KeySlots) -> Self {
         let (pattern, value_type) = (scan.pattern.map(<[u8]>::to_vec), scan.value_type);
         let query = KeysQuery { pattern, value_type, slots, ..KeysQuery::all(database) };
-        Self {
-            query,
-            left: None,
-            scan: Some((KeyCursor::of(scan.cursor), scan.count)),
-            has_listers: false,
-        }
+        Self::new(query, Some((KeyCursor::of(scan.cursor), scan.count)))
     }
 
     /// KEYS.
     pub(super) fn all(database: Database, pattern: &[u8], slots: KeySlots) -> Self {
         let pattern = Some(pattern.to_vec());
-        Self {
-            query: KeysQuery { pattern, slots, ..KeysQuery::all(database) },
-            left: None,
-            scan: None,
-            has_listers: false,
-        }
+        Self::new(KeysQuery { pattern, slots, ..KeysQuery::all(database) }, None)
+    }
+
+    fn new(query: KeysQuery, scan: Option<(KeyCursor, u32)>) -> Self {
+        Self { query, left: None, scan, has_listers: false, removes: false }
     }
 
     /// The cursor for the client, if the walk has stopped at the core `next`.
@@ -105,7 +101,9 @@ impl Walk for KeysWalk {
     fn reply(&self, collected: &Collected, next: Option<KeyCursor>) -> Frame {
         let mut head = Vec::new();
         let mut reply = DataWriter(&mut head);
-        if self.left.is_some() {
+        if self.removes {
+            return Frame::Remove(self.next_cursor(next));
+        } else if self.left.is_some() {
             reply.list(2);
             reply.bytes(self.next_cursor(next).to_string().as_bytes());
         } else if next.is_some() {

@@ -272,9 +272,10 @@ fn plan_query(
         RespQuery::MemoryStats => plan_report(memory::write_stats),
         RespQuery::MemoryDoctor => plan_report(memory::write_advice),
         RespQuery::Channels(query) => plan_channel_query(query, scope(Scope::Members)),
-        RespQuery::Scan(..) | RespQuery::Keys(..) | RespQuery::RandomKey(_) => {
-            plan_key_walk(cx.node, connection, query, scope(Scope::Keys))
-        }
+        RespQuery::Scan(..)
+        | RespQuery::ScanToRemove(..)
+        | RespQuery::Keys(..)
+        | RespQuery::RandomKey(_) => plan_key_walk(cx.node, connection, query, scope(Scope::Keys)),
         RespQuery::ItemCount(database) => {
             CommandPlan::walk(CountWalk::new(database, cx.engine), scope(Scope::Keys))
         }
@@ -296,9 +297,11 @@ fn plan_key_walk(
     }
     let slots = shown_slots(node, connection);
     match query {
-        RespQuery::Scan(database, scan) => {
+        RespQuery::Scan(database, scan) | RespQuery::ScanToRemove(database, scan) => {
             let scope = scope_of_slots(node, &slots, database).unwrap_or(scope);
-            CommandPlan::walk(KeysWalk::some(database, scan, slots), scope)
+            let mut walk = KeysWalk::some(database, scan, slots);
+            walk.removes = matches!(query, RespQuery::ScanToRemove(..));
+            CommandPlan::walk(walk, scope)
         }
         RespQuery::Keys(database, pattern) => {
             let scope = scope_of_slots(node, &slots, database).unwrap_or(scope);

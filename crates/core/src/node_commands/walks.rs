@@ -26,7 +26,8 @@ use crate::connection::Outgoing;
 use crate::context::{CoreContext, encoded};
 use crate::core_message::{CoreMessage, CoreQuery, ReplyTo, Slice};
 use crate::mesh::Mesh;
-use ringlane_protocol::Output;
+use ringlane_protocol::{Decoder, Output};
+use ringlane_types::call::Arguments;
 
 /// Approximate size limits of a slice: normally, and when no connection memory is available.
 const SLICE_BYTES: usize = 256 << 10;
@@ -72,6 +73,8 @@ pub(crate) enum Frame {
     Around(Vec<u8>, &'static [u8]),
     /// This is the whole reply, as [`EncodedResp`](ringlane_types::data::EncodedResp).
     Instead(Vec<u8>),
+    /// The slices list keys that are to be removed, before this cursor.
+    Remove(u64),
 }
 
 /// The slices of a reply.
@@ -282,6 +285,16 @@ impl NodeCommands {
                 let PendingCommand { to, .. } = self.pending[number as usize];
                 self.forget_command(cx.clients, number);
                 cx.reply_data(to, &reply);
+            }
+            Frame::Remove(cursor) => {
+                let found = std::mem::take(collected);
+                let PendingCommand { to, .. } = self.pending[number as usize];
+                self.forget_command(cx.clients, number);
+                let decoder = cx.clients.named(to.token).map(|it| &it.session.decoder);
+                let Some(Decoder::Resp(decoder)) = decoder else { return };
+                let keys = found.slices.iter().flat_map(|slice| Arguments(slice));
+                let removal = decoder.removal_of(cursor, keys);
+                cx.clients.restart(to, cx.now, |form| removal.to_input(form));
             }
         }
     }

@@ -73,6 +73,15 @@ pub(crate) fn place_of(step: &Step<'_>, session: &Session) -> Place {
         {
             true
         }
+        // The deletions of the keys follow this step.
+        Step::Reply { .. }
+            if !session.decoder.is_between_commands()
+                && session
+                    .redis_decoder()
+                    .is_some_and(|it| it.last_command() == Some(RespCommand::Rm)) =>
+        {
+            true
+        }
         Step::Reply { .. } | Step::Incomplete | Step::Close => return Place::Either,
     };
     if needs_leader { Place::Leader } else { Place::Here }

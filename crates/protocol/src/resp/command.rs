@@ -19,6 +19,7 @@ use crate::categories::{
     READ_SORTED_SET, RESTORE, SCAN, WAIT_LIST, WAIT_SORTED_SET, WRITE, WRITE_BITS, WRITE_HASH,
     WRITE_KEY, WRITE_LIST, WRITE_SET, WRITE_SORTED_SET,
 };
+use crate::categories::{READ_BLOOM, READ_JSON, WRITE_BLOOM, WRITE_JSON};
 use crate::categories::{READ_GEO, READ_HLL, WRITE_GEO, WRITE_HLL};
 use crate::categories::{READ_STREAM, SORT, WRITE_STREAM, slow};
 use ringlane_types::ValueType;
@@ -148,6 +149,18 @@ impl RespCommand {
         spec.access_max > Access::Read
             || spec.categories.contain(Categories::WRITE)
             || self == Self::XGroup
+    }
+
+    /// The module that provides the command in Redis, if any.
+    #[inline]
+    pub const fn module(self) -> Option<&'static str> {
+        let categories = RESP_COMMANDS[self as usize].command.categories;
+        match self {
+            _ if categories.contain(Categories::JSON) => Some("ReJSON"),
+            _ if categories.contain(Categories::BLOOM) => Some("bf"),
+            Self::Throttle => Some("redis-cell"),
+            _ => None,
+        }
     }
 
     /// Whether the command's reply may be a list of pairs.
@@ -336,6 +349,8 @@ commands! {
     Keys b"KEYS" 2 "PATTERN", None, Keys::NONE, Each, SCAN.and(Categories::DANGEROUS), IN_MULTI | IN_SCRIPT;
     /// Iterates over the keys: returns some of them and the next cursor.
     Scan b"SCAN" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE NAME]", None, Keys::NONE, Each, SCAN, IN_MULTI | IN_SCRIPT;
+    /// Removes some of the keys that match. Returns the next cursor and their number.
+    Rm b"RM" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE NAME]", None to Write, Keys::NONE, Sum, FLUSH, ALLOW_OOM;
     /// Iterates over the keys of all nodes, for clients of Redis Cluster.
     ClusterScan b"CLUSTERSCAN" -2 "CURSOR [MATCH PATTERN] [COUNT NUMBER] [TYPE NAME] [SLOT SLOT]", None, Keys::NONE, Each, SCAN, IN_MULTI;
     /// Returns a random key.
@@ -442,7 +457,7 @@ commands! {
     CommandLog b"COMMANDLOG" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Reports how long commands took.
     Latency b"LATENCY" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
-    /// Reports loaded modules; there are none.
+    /// Reports the built-in modules.
     Module b"MODULE" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
     /// Reports settings.
     Config b"CONFIG" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS | IN_MULTI;
@@ -727,6 +742,72 @@ commands! {
     XGroup b"XGROUP" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
     /// Describes streams and their groups.
     XInfo b"XINFO" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
+    /// Stores a JSON value at a path.
+    JsonSet b"JSON.SET" -4 "KEY PATH JSON [NX|XX]", Write, Keys::FIRST, Each, WRITE_JSON => JsonSet;
+    /// Stores JSON values at the paths of several keys, all or none.
+    JsonMSet b"JSON.MSET" -4 "KEY PATH JSON...", Write, Keys::from(1, -1, 3), All, WRITE_JSON;
+    /// Merges a patch into the values at a path, as in RFC 7396.
+    JsonMerge b"JSON.MERGE" 4 "KEY PATH JSON", Write, Keys::FIRST, Each, WRITE_JSON => JsonMerge;
+    /// Returns the values at some paths as JSON text.
+    JsonGet b"JSON.GET" -2 "KEY [INDENT TEXT] [NEWLINE TEXT] [SPACE TEXT] [PATH...]", Read, Keys::FIRST, Each, READ_JSON => JsonGet;
+    /// Returns the values at one path of several keys.
+    JsonMGet b"JSON.MGET" -3 "KEY... PATH", Read, Keys::from(1, -2, 1), All, READ_JSON;
+    /// Removes the values at a path, or the key.
+    JsonDel b"JSON.DEL" -2 "KEY [PATH]", Write, Keys::FIRST, Each, WRITE_JSON => JsonDel;
+    /// The same as `JSON.DEL`.
+    JsonForget b"JSON.FORGET" -2 "KEY [PATH]", Write, Keys::FIRST, Each, WRITE_JSON => JsonDel;
+    /// Empties the arrays and objects at a path, and sets its numbers to 0.
+    JsonClear b"JSON.CLEAR" -2 "KEY [PATH]", Write, Keys::FIRST, Each, WRITE_JSON => JsonClear;
+    /// Returns the kinds of the values at a path.
+    JsonType b"JSON.TYPE" -2 "KEY [PATH]", Read, Keys::FIRST, Each, READ_JSON => JsonType;
+    /// Returns the values at a path as RESP.
+    JsonResp b"JSON.RESP" -2 "KEY [PATH]", Read, Keys::FIRST, Each, READ_JSON => JsonResp;
+    /// Negates the booleans at a path.
+    JsonToggle b"JSON.TOGGLE" -2 "KEY [PATH]", Write, Keys::FIRST, Each, WRITE_JSON => JsonToggle;
+    /// Adds to the numbers at a path.
+    JsonNumIncrBy b"JSON.NUMINCRBY" 4 "KEY PATH NUMBER", Write, Keys::FIRST, Each, WRITE_JSON => JsonNumIncrBy;
+    /// Multiplies the numbers at a path.
+    JsonNumMultBy b"JSON.NUMMULTBY" 4 "KEY PATH NUMBER", Write, Keys::FIRST, Each, WRITE_JSON => JsonNumMultBy;
+    /// Appends a JSON string to the strings at a path.
+    JsonStrAppend b"JSON.STRAPPEND" -3 "KEY [PATH] JSON", Write, Keys::FIRST, Each, WRITE_JSON => JsonStrAppend;
+    /// Returns the bytes of the strings at a path.
+    JsonStrLen b"JSON.STRLEN" -2 "KEY [PATH]", Read, Keys::FIRST, Each, READ_JSON => JsonStrLen;
+    /// Appends values to the arrays at a path.
+    JsonArrAppend b"JSON.ARRAPPEND" -4 "KEY PATH JSON...", Write, Keys::FIRST, Each, WRITE_JSON => JsonArrAppend;
+    /// Inserts values into the arrays at a path.
+    JsonArrInsert b"JSON.ARRINSERT" -5 "KEY PATH INDEX JSON...", Write, Keys::FIRST, Each, WRITE_JSON => JsonArrInsert;
+    /// Removes and returns an element of the arrays at a path.
+    JsonArrPop b"JSON.ARRPOP" -2 "KEY [PATH [INDEX]]", Write, Keys::FIRST, Each, WRITE_JSON => JsonArrPop;
+    /// Keeps only a range of the arrays at a path.
+    JsonArrTrim b"JSON.ARRTRIM" 5 "KEY PATH START STOP", Write, Keys::FIRST, Each, WRITE_JSON => JsonArrTrim;
+    /// Finds a value in the arrays at a path.
+    JsonArrIndex b"JSON.ARRINDEX" -4 "KEY PATH JSON [START [STOP]]", Read, Keys::FIRST, Each, READ_JSON => JsonArrIndex;
+    /// Returns the lengths of the arrays at a path.
+    JsonArrLen b"JSON.ARRLEN" -2 "KEY [PATH]", Read, Keys::FIRST, Each, READ_JSON => JsonArrLen;
+    /// Returns the names in the objects at a path.
+    JsonObjKeys b"JSON.OBJKEYS" -2 "KEY [PATH]", Read, Keys::FIRST, Each, READ_JSON => JsonObjKeys;
+    /// Returns the numbers of members of the objects at a path.
+    JsonObjLen b"JSON.OBJLEN" -2 "KEY [PATH]", Read, Keys::FIRST, Each, READ_JSON => JsonObjLen;
+    /// Inspects JSON documents.
+    JsonDebug b"JSON.DEBUG" -2 "", None, Keys::NONE, Each, ABOVE, SUBCOMMANDS;
+    /// Creates a Bloom filter.
+    BloomReserve b"BF.RESERVE" -4 "KEY ERROR CAPACITY [EXPANSION FACTOR|NONSCALING]", Write, Keys::FIRST, Each, WRITE_BLOOM => BloomReserve;
+    /// Adds an item to a Bloom filter. Returns whether it was new.
+    BloomAdd b"BF.ADD" 3 "KEY ITEM", Write, Keys::FIRST, Each, WRITE_BLOOM => BloomAdd;
+    /// Adds items to a Bloom filter.
+    BloomMAdd b"BF.MADD" -3 "KEY ITEM...", Write, Keys::FIRST, Each, WRITE_BLOOM => BloomMAdd;
+    /// Adds items to a Bloom filter, with options for creating it.
+    BloomInsert b"BF.INSERT" -4 "KEY [CAPACITY CAPACITY] [ERROR ERROR] [EXPANSION FACTOR|NONSCALING] [NOCREATE] ITEMS ITEM...", Write, Keys::FIRST, Each, WRITE_BLOOM => BloomInsert;
+    /// Returns whether a Bloom filter may have an item.
+    BloomExists b"BF.EXISTS" 3 "KEY ITEM", Read, Keys::FIRST, Each, READ_BLOOM => BloomExists;
+    /// Returns which items a Bloom filter may have.
+    BloomMExists b"BF.MEXISTS" -3 "KEY ITEM...", Read, Keys::FIRST, Each, READ_BLOOM => BloomMExists;
+    /// Returns how many items were new to a Bloom filter.
+    BloomCard b"BF.CARD" 2 "KEY", Read, Keys::FIRST, Each, READ_BLOOM => BloomCard;
+    /// Describes a Bloom filter.
+    BloomInfo b"BF.INFO" -2 "KEY [CAPACITY|SIZE|FILTERS|ITEMS|EXPANSION]", Read, Keys::FIRST, Each, READ_BLOOM => BloomInfo;
+    /// Takes from a rate limit, if that allows it.
+    Throttle b"CL.THROTTLE" -5 "KEY BURST COUNT PERIOD [QUANTITY]", Write, Keys::FIRST, Each, WRITE => Throttle;
     subcommands
 
     /// Gives a stream a consumer group.
@@ -749,6 +830,10 @@ commands! {
     XInfoConsumers "XINFO|CONSUMERS" 4 "KEY GROUP", Read, Keys::SECOND, slow(READ_STREAM);
     /// Describes these subcommands.
     XInfoHelp "XINFO|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::STREAM), IN_MULTI | IN_SCRIPT;
+    /// Returns the sizes of the values at a path.
+    JsonDebugMemory "JSON.DEBUG|MEMORY" -3 "KEY [PATH]", Read, Keys::SECOND, READ_JSON;
+    /// Describes these subcommands.
+    JsonDebugHelp "JSON.DEBUG|HELP" 2 "", None, Keys::NONE, ABOVE.and(Categories::JSON), IN_MULTI | IN_SCRIPT;
     /// Returns the encoding of a value.
     ObjectEncoding "OBJECT|ENCODING" 3 "KEY", Read, Keys::SECOND, READ_KEY;
     /// Returns how often a value was used.

@@ -28,7 +28,7 @@ use super::options::Refusal;
 use super::{RespCommand, RespForm, RespQuery};
 use crate::resp::flags;
 use crate::{Context, ImmediateReply, ReplyContext, ReplyForm, Step};
-use ringlane_types::call::{Arguments, Call};
+use ringlane_types::call::{Arguments, Call, KeyCommand};
 use ringlane_types::command::{Access, Categories};
 use ringlane_types::key::{Database, KEY_BYTES_MAX};
 use ringlane_types::request::{Operation, Request, Store};
@@ -53,6 +53,7 @@ mod node;
 mod port_role;
 mod program;
 mod raw_command;
+mod removal;
 mod scripts;
 mod strings;
 mod tracking;
@@ -72,6 +73,7 @@ use invocation::{Invocation, KEY_LENGTH, error, unknown, unknown_subcommand, wro
 use login::{UNAUTHENTICATED, check_unauthenticated};
 use multi_key::KeysLeft;
 pub use raw_command::{RawCommand, RawCommandWord};
+pub use removal::Removal;
 pub use transaction::{Collected, Watched};
 pub use waiting::with_timeout;
 
@@ -469,6 +471,7 @@ impl RespDecoder {
 
     fn decode<'b>(&mut self, mut call: Invocation<'b, '_>, input: &'b [u8]) -> Decoded<'b> {
         let spec = &call.command.spec().command;
+        call.check_modules()?;
         if spec.categories.contain(Categories::PUBSUB) {
             return self.channels(call, input);
         }
@@ -480,6 +483,9 @@ impl RespDecoder {
         }
         if call.command.is_about_scripts() {
             return call.about_scripts();
+        }
+        if call.command == RespCommand::Rm {
+            return self.remove(call, input);
         }
         if call.command == RespCommand::MSetNx {
             return call.store_if_none();
@@ -505,6 +511,9 @@ impl RespDecoder {
         }
         let operation = match call.command.spec().function {
             Some(function) => Operation::Call(Call::new(function, call.arguments)),
+            None if spec.categories.contain(Categories::JSON) => {
+                Operation::Call(Call::new(KeyCommand::JsonMemory, call.arguments))
+            }
             None if spec.categories.contain(Categories::STREAM) => call.on_stream()?,
             None if spec.categories.contain(Categories::KEYSPACE) => call.on_key()?,
             None => call.on_string()?,

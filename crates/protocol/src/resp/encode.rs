@@ -1,6 +1,6 @@
 //! Encodes responses as RESP2 or RESP3 replies.
 
-use super::{LISTED, RespCommand, RespForm};
+use super::{LISTED, RespCommand, RespForm, SINGLE};
 use crate::gather::{Failure, Gathered};
 use crate::line_buffer::LineBuffer;
 use crate::resp::flags;
@@ -214,10 +214,20 @@ pub fn encode_data(form: RespForm, data: &EncodedResp<'_>, out: &mut impl Output
 
 #[inline(never)]
 fn encode_in_version2(form: RespForm, mut rest: EncodedResp<'_>, out: &mut impl Output) {
-    if matches!(form.command, RespCommand::XRead | RespCommand::XReadGroup)
-        && let Some(DataItem::Map(streams)) = { rest }.next()
-    {
-        return encode_streams(form, streams, rest, out);
+    use RespCommand::{BloomInfo, JsonNumIncrBy, JsonNumMultBy, JsonType, XRead, XReadGroup};
+    match form.command {
+        XRead | XReadGroup if let Some(DataItem::Map(streams)) = { rest }.next() => {
+            return encode_streams(form, streams, rest, out);
+        }
+        JsonNumIncrBy | JsonNumMultBy => return encode_numbers_as_json(form, rest, out),
+        // RESP3 has a list around the reply.
+        JsonType => _ = rest.next(),
+        // RESP3 has a map of the one name.
+        BloomInfo if form.marks & SINGLE != 0 => {
+            rest.nth(1);
+            number(b"*", 1, out);
+        }
+        _ => {}
     }
     // RESP3 nests each pair in a two-element array; RESP2 flattens the pairs.
     let has_pairs =
@@ -226,6 +236,25 @@ fn encode_in_version2(form: RespForm, mut rest: EncodedResp<'_>, out: &mut impl 
         number(b"*", 2 * pairs as i64, out);
     }
     encode_items(form, rest, has_pairs, out);
+}
+
+/// Writes a list of numbers and nulls as JSON text.
+fn encode_numbers_as_json(form: RespForm, list: EncodedResp<'_>, out: &mut impl Output) {
+    let is_array = form.marks & SINGLE == 0;
+    let mut text = Vec::with_capacity(list.0.len());
+    text.extend(is_array.then_some(b'['));
+    for (place, item) in list.skip(1).enumerate() {
+        text.extend((place > 0).then_some(b','));
+        match item {
+            DataItem::Integer(it) => text.extend(itoa::Buffer::new().format(it).as_bytes()),
+            DataItem::Double(digits) => text.extend(digits),
+            _ => text.extend(b"null"),
+        }
+    }
+    text.extend(is_array.then_some(b']'));
+    number(b"$", text.len() as i64, out);
+    out.bytes(&text);
+    out.bytes(b"\r\n");
 }
 
 /// Writes a later part of a long list, map or set reply.

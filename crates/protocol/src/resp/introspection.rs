@@ -41,6 +41,19 @@ pub(super) fn describe(command: RespCommand, names: Arguments<'_>, reply: &mut D
     }
 }
 
+/// Writes the reply to `MODULE LIST`. The versions are the first with all commands that are here.
+pub(super) fn modules(reply: &mut DataWriter<'_>) {
+    const MODULES: [(&str, i64); 3] = [("ReJSON", 20600), ("bf", 20404), ("redis-cell", 1)];
+    reply.list(MODULES.len());
+    for (name, version) in MODULES {
+        reply.map(4);
+        [b"name", name.as_bytes(), b"ver"].into_iter().for_each(|it| reply.bytes(it));
+        reply.integer(version);
+        [&b"path"[..], b"", b"args"].into_iter().for_each(|it| reply.bytes(it));
+        reply.list(0);
+    }
+}
+
 /// The commands that `COMMAND LIST [FILTERBY MODULE|ACLCAT|PATTERN value]` names.
 pub(super) fn listed(mut words: Arguments<'_>) -> Result<Vec<RespCommand>, Refusal> {
     let mut commands = RespCommand::ALL.to_vec();
@@ -51,7 +64,7 @@ pub(super) fn listed(mut words: Arguments<'_>) -> Result<Vec<RespCommand>, Refus
         _ => return Err(SYNTAX),
     };
     if is(filter, "MODULE") {
-        commands.clear();
+        commands.retain(|it| it.module().is_some_and(|name| is(value, name)));
     } else if is(filter, "ACLCAT") {
         commands.retain(|it| it.spec().command.categories.names().any(|name| is(value, name)));
     } else if is(filter, "PATTERN") {

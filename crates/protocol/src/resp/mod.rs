@@ -36,7 +36,7 @@ pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
 pub use decode::{
     About, Collected, DISCARDED_BECAUSE, MovingEndpoint, PortRole, RawCommand, RawCommandWord,
-    RespDecoder, ValueOptions, Watched, dry_run, ends_pause, with_timeout,
+    Removal, RespDecoder, ValueOptions, Watched, dry_run, ends_pause, with_timeout,
 };
 pub use encode::{
     OUT_OF_MEMORY, UNLOGGED, WRONG_PASSWORD, encode, encode_admin, encode_data, encode_list_of,
@@ -48,7 +48,7 @@ pub use ringlane_types::data::popped;
 pub use ringlane_types::dump::{dumped, restored};
 pub use written_keys::{WRITTEN_BYTES_KEPT, WrittenKeys};
 
-use ringlane_types::call::Arguments;
+use ringlane_types::call::{Arguments, is_legacy_path};
 use ringlane_types::command::Gather;
 use ringlane_types::program::ProgramCall;
 
@@ -81,7 +81,7 @@ pub struct RespForm {
     pub command: RespCommand,
     /// Whether the client uses RESP3.
     pub version3: bool,
-    /// [`TRACKED`], [`RELAXED`], [`LISTED`], [`NOT_FIRST`], [`NOT_LAST`]; keeps a form at 8 bytes.
+    /// [`TRACKED`], [`RELAXED`], [`LISTED`], [`SINGLE`], [`NOT_FIRST`], [`NOT_LAST`]; keeps a form at 8 bytes.
     marks: u8,
     /// The length of the array that begins with this reply; 0 if no array begins, [`NO_REPLY`] if
     /// nothing is written.
@@ -94,6 +94,8 @@ const TRACKED: u8 = 1;
 const RELAXED: u8 = 2;
 /// The client expects an array, for which RESP2 has a different null.
 const LISTED: u8 = 16;
+/// RESP2 gets only the last item of the reply.
+const SINGLE: u8 = 32;
 /// This reply is not for the command's first key.
 const NOT_FIRST: u8 = 4;
 /// This reply is not for the command's last key.
@@ -123,12 +125,19 @@ impl RespForm {
     /// The form of the reply to a key command with these arguments.
     #[must_use]
     pub(crate) fn of_call(self, arguments: Arguments<'_>) -> Self {
-        let is_listed = match self.command {
-            RespCommand::LPop | RespCommand::RPop => !arguments.0.is_empty(),
-            RespCommand::ZRank | RespCommand::ZRevRank => { arguments }.nth(1).is_some(),
-            command => command == RespCommand::GeoPos,
+        let mark = match self.command {
+            RespCommand::LPop | RespCommand::RPop if !arguments.0.is_empty() => LISTED,
+            RespCommand::ZRank | RespCommand::ZRevRank if { arguments }.nth(1).is_some() => LISTED,
+            RespCommand::GeoPos => LISTED,
+            RespCommand::BloomInfo if !arguments.0.is_empty() => SINGLE,
+            RespCommand::JsonNumIncrBy | RespCommand::JsonNumMultBy
+                if { arguments }.next().is_some_and(is_legacy_path) =>
+            {
+                SINGLE
+            }
+            _ => 0,
         };
-        Self { marks: self.marks | if is_listed { LISTED } else { 0 }, ..self }
+        Self { marks: self.marks | mark, ..self }
     }
 
     /// The form of a read that any single replica may serve.

@@ -56,11 +56,11 @@ impl Allocator {
             return false;
         }
         let before = items.slab().share_pages();
-        if pages != before.into() {
+        if pages != u64::from(before) {
             items.slab_mut().set_share(pages as u32);
             self.size_reserve(items);
         }
-        if pages < before.into() {
+        if pages < u64::from(before) {
             self.begin_vacating();
         }
         true

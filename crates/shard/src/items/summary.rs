@@ -6,6 +6,9 @@ use ringlane_memory::restart_metadata::Word;
 use ringlane_memory::slab::PageUse;
 use ringlane_types::time::Instant;
 
+/// The types of memory format 4. The counts of later ones end the summary, if there are any.
+const EARLY_TYPES: usize = 6;
+
 impl Items {
     /// Writes the summary unless some memory is still held, and marks the stop as graceful.
     pub(crate) fn save_summary(&mut self, now: Instant) {
@@ -17,10 +20,14 @@ impl Items {
                 summary.extend([used, fresh, free_head].map(u64::from));
             }
             summary.extend(self.class_counters.iter().flat_map(|it| [it.items, it.item_bytes]));
-            summary.extend(self.collection_usage.iter().flat_map(|it| [it.items, it.bytes]));
+            let (early, late) = self.collection_usage.split_at(EARLY_TYPES);
+            summary.extend(early.iter().flat_map(|it| [it.items, it.bytes]));
             summary.extend(self.flush.items.as_flattened());
             self.wheel.summarize(&mut summary);
             self.index.summarize(&mut summary);
+            if late.iter().any(|it| it.items > 0) {
+                summary.extend(late.iter().flat_map(|it| [it.items, it.bytes]));
+            }
             self.restart_metadata().set_summary(&summary);
         }
         self.restart_metadata().set(Word::Doubts, 0);
@@ -39,12 +46,16 @@ impl Items {
         self.slab.resume(&uses)?;
         let classes =
             self.class_counters.iter_mut().flat_map(|it| [&mut it.items, &mut it.item_bytes]);
-        let types = self.collection_usage.iter_mut().flat_map(|it| [&mut it.items, &mut it.bytes]);
+        let (early, late) = self.collection_usage.split_at_mut(EARLY_TYPES);
+        let types = early.iter_mut().flat_map(|it| [&mut it.items, &mut it.bytes]);
         for count in classes.chain(types).chain(self.flush.items.as_flattened_mut()) {
             *count = words.next()?;
         }
         self.wheel.resume(&mut words)?;
         self.index.resume(&mut words)?;
+        for count in late.iter_mut().flat_map(|it| [&mut it.items, &mut it.bytes]) {
+            *count = words.next().unwrap_or(0);
+        }
         let items: u64 = self.class_counters.iter().map(|class| class.items).sum();
         (words.next().is_none() && items == self.index.len()).then_some(())
     }

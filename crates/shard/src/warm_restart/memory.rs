@@ -19,8 +19,9 @@ use ringlane_types::time::{Deadline, Instant};
 /// changes any of these must raise the version; a test detects such changes.
 ///
 /// Memory of an earlier version is valid as a later one. Version 3 adds the contents of snapshot
-/// format 3, and version 4 the compact forms of collections and streams, and the [annex](PersistentMemory::set_annex).
-pub const MEMORY_FORMAT: u32 = 4;
+/// format 3, version 4 the compact forms of collections and streams, and the [annex](PersistentMemory::set_annex), and
+/// version 5 the contents of snapshot format 4.
+pub const MEMORY_FORMAT: u32 = 5;
 /// The version of the further state needed to reuse items in place: the summary, the slots of the
 /// TTL wheel, the hashes of elements, the bits of eviction policies.
 const STATE_VERSION: u64 = 1;

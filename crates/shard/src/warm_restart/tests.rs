@@ -443,7 +443,7 @@ fn what_is_in_the_memory_changes_only_with_a_version() {
         parts.fold(0u64, |sum, part| sum.rotate_left(7) ^ KeyHash::of(part, &secret).to_bits());
     assert_eq!(
         (MEMORY_FORMAT, memory_layout(), sum),
-        (4, 444064035070050093, 714884184981293779),
+        (5, 444064035070050093, 714884184981293779),
         "if the last release's memory would now be misread, raise MEMORY_FORMAT or STATE_VERSION; then renew these numbers"
     );
 }

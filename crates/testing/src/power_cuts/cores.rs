@@ -226,6 +226,8 @@ impl Cores {
             ValueType::String => return seen(xxh3_64(&item.value.to_vec())),
             ValueType::List => (KeyCommand::LRange, b"$1\r\n0\r\n$2\r\n-1\r\n", usize::MAX / 2),
             ValueType::Stream => (KeyCommand::XRange, b"$1\r\n-\r\n$1\r\n+\r\n", usize::MAX / 2),
+            ValueType::Json => (KeyCommand::JsonGet, b"", usize::MAX / 2),
+            ValueType::Bloom => (KeyCommand::BloomInfo, b"", usize::MAX / 2),
             ValueType::Set => (KeyCommand::SMembers, b"", 1),
             ValueType::Hash => (KeyCommand::HGetAll, b"", 2),
             ValueType::SortedSet => (

@@ -35,6 +35,10 @@ enum Sources {
     All,
     /// Every other argument: each key is followed by its value.
     Pairs,
+    /// Every third argument: each key is followed by a path and a value.
+    Triples,
+    /// All arguments but the last.
+    BeforeLast,
     /// The arguments after an operator and the target.
     Operands,
     /// A key count, followed by that many keys.
@@ -135,6 +139,8 @@ kinds! {
     XAckDel = 76, "xackdel", One, None;
     XAdd = 77, "xadd", One, None;
     XTrim = 78, "xtrim", One, None;
+    JsonMGet = 79, "json.mget", BeforeLast, None;
+    JsonMSet = 80, "json.mset", Triples, None;
 }
 
 /// The suffix that turns a target's name into its staging key, which holds a large result.
@@ -167,7 +173,7 @@ impl ProgramKind {
         matches!(self, LMove | RPopLPush | SMove | LMPop | ZMPop | XReadGroup)
             || matches!(self, Rename | RenameNx | Move | MSetNx | MSetEx | XClaim | XAutoClaim)
             || matches!(self, BLPop | BRPop | BZPopMin | BZPopMax)
-            || matches!(self, XDelEx | XAckDel | XAdd | XTrim)
+            || matches!(self, XDelEx | XAckDel | XAdd | XTrim | JsonMSet)
     }
 
     /// Whether the command stores one key's value unchanged under another key.
@@ -238,6 +244,8 @@ impl<'b> ProgramCall<'b> {
             Sources::One => 1,
             Sources::Two => 2,
             Sources::All | Sources::Pairs => usize::MAX,
+            Sources::Triples => return (rest, 3, usize::MAX),
+            Sources::BeforeLast => rest.count().saturating_sub(1),
             Sources::Operands => {
                 rest.nth(1);
                 usize::MAX

@@ -17,12 +17,24 @@ pub enum ValueType {
     SortedSet = 4,
     /// Entries of fields and values, in the order of their ids.
     Stream = 5,
+    /// A JSON document.
+    Json = 6,
+    /// A Bloom filter.
+    Bloom = 7,
 }
 
 impl ValueType {
     /// All types, in the order of their numbers.
-    pub const ALL: [Self; 6] =
-        [Self::String, Self::List, Self::Set, Self::Hash, Self::SortedSet, Self::Stream];
+    pub const ALL: [Self; 8] = [
+        Self::String,
+        Self::List,
+        Self::Set,
+        Self::Hash,
+        Self::SortedSet,
+        Self::Stream,
+        Self::Json,
+        Self::Bloom,
+    ];
 
     /// Returns the type with this number, or `String` if there is none.
     pub const fn from_bits(bits: u8) -> Self {
@@ -38,6 +50,18 @@ impl ValueType {
             Self::Hash => "hash",
             Self::SortedSet => "zset",
             Self::Stream => "stream",
+            Self::Json => "ReJSON-RL",
+            Self::Bloom => "MBbloom--",
         }
+    }
+
+    /// Whether a module provides this type in Redis.
+    pub const fn is_of_module(self) -> bool {
+        matches!(self, Self::Json | Self::Bloom)
+    }
+
+    /// Whether a value is stored as a list of byte strings, which keep their order and may repeat.
+    pub const fn is_listed(self) -> bool {
+        matches!(self, Self::List | Self::Stream) || self.is_of_module()
     }
 }

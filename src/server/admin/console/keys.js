@@ -26,7 +26,8 @@ function valueOf(item) {
   ];
 }
 
-const COLUMNS = { list: ["Element"], set: ["Member"], hash: ["Field", "Value"], zset: ["Member", "Score"], stream: ["Id", "Fields"] };
+const BLOOM = "MBbloom--";
+const COLUMNS = { list: ["Element"], set: ["Member"], hash: ["Field", "Value"], zset: ["Member", "Score"], stream: ["Id", "Fields"], [BLOOM]: ["Property", "Value"] };
 
 /** The first elements of a collection. The fields and values of a stream's entry share a column. */
 function elementsOf({ type, rows, elements }) {
@@ -35,7 +36,7 @@ function elementsOf({ type, rows, elements }) {
   const cells = (row, at) => (type === "stream" && at > 0 ? row.slice(at).map(quoted).join(" ") : keyText(row[at]));
   const shown = table(titles.map((title, at) => [title, (row) => cells(row, at), "wrap key"]), "It has no elements.");
   shown.show(rows);
-  return [shown.node, rows.length < elements && hint(`These are ${rows.length} of ${exact(elements)} elements.`)];
+  return [shown.node, type !== BLOOM && rows.length < elements && hint(`These are ${rows.length} of ${exact(elements)} elements.`)];
 }
 
 function facts(item) {

@@ -5,7 +5,7 @@ import { card, el, hint, meter, table, tiles } from "./dom.js";
 import { bytes, exact, keyText, percent, span } from "./format.js";
 import { keyLink } from "./lists.js";
 
-const TYPES = { string: "Strings", list: "Lists", set: "Sets", hash: "Hashes", zset: "Sorted sets", stream: "Streams" };
+const TYPES = { string: "Strings", list: "Lists", set: "Sets", hash: "Hashes", zset: "Sorted sets", stream: "Streams", "ReJSON-RL": "JSON documents", "MBbloom--": "Bloom filters" };
 const PARTS = {
   item_bytes: "Items",
   slack_bytes: "Slack in chunks",

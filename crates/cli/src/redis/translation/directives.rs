@@ -96,8 +96,8 @@ const FEATURES: [Feature; 14] = [
         names: "loadmodule",
         off: &[],
         verdict: Blocking,
-        text: "modules are not supported: `ringlane assess` shows whether their commands and types \
-               are in use",
+        text: "JSON, Bloom filters and CL.THROTTLE are built in, and other modules are not supported: \
+               `ringlane assess` shows whether their commands and types are in use",
     },
     Feature {
         names: "rdma-port",

@@ -240,6 +240,9 @@ impl KeyScan {
         }
         *self.types.entry(type_name.clone()).or_default() += 1;
         let (topic, subject, why) = match (database(name.database), value_type) {
+            _ if matches!(&*type_name, "MBbloom--" | "bloomfltr") => {
+                (Topic::Type, type_name, ringlane_rdb::FOREIGN_FILTER.into())
+            }
             (_, None) => (Topic::Type, type_name, "Ringlane lacks this type".into()),
             (Err(why), _) => (Topic::Keys, "database".into(), why),
             _ if name.key.len() > KEY_BYTES_MAX => {

@@ -94,6 +94,7 @@ fn counting_command(value_type: ValueType) -> &'static [u8] {
         ValueType::Hash => b"HLEN",
         ValueType::SortedSet => b"ZCARD",
         ValueType::Stream => b"XLEN",
+        ValueType::Json | ValueType::Bloom => b"EXISTS",
     }
 }
 
@@ -140,6 +141,11 @@ fn part(server: &mut Server<'_>, found: &Found, count: u64) -> Refusable<(Value,
             pairs.len()
         }
         ValueType::Stream => return both_ends(server, key, wanted),
+        ValueType::Json | ValueType::Bloom => {
+            let text = granted!(server.ask(&[b"JSON.GET", key])?);
+            value = granted!(Value::json(text.bytes()));
+            1
+        }
     };
     Ok(Ok((value, taken as u64)))
 }

@@ -73,7 +73,8 @@ impl Reading {
                 Some(registers) => hasher.hash_one(registers),
                 None => hasher.hash_one(&value.content),
             },
-            ValueType::List => hasher.hash_one(&value.content),
+            ValueType::List | ValueType::Bloom => hasher.hash_one(&value.content),
+            ValueType::Json => hasher.hash_one(value.json_text()),
             ValueType::Set => unordered(hasher, value.strings()),
             ValueType::SortedSet => {
                 // Adding zero removes the sign of a zero.

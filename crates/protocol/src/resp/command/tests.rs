@@ -43,7 +43,8 @@ fn keys_and_access_belong_together() {
         assert_eq!(spec.keys != Keys::NONE, spec.access != Access::None, "{}", spec.name);
         // The reply to a publish command is gathered from several cores.
         let gathers = spec.gather != Gather::Each && !spec.categories.contain(PUBSUB);
-        assert_eq!(spec.keys.are_many(), gathers, "{}", spec.name);
+        // RM finds its keys by itself.
+        assert_eq!(spec.keys.are_many() || spec.name == "RM", gathers, "{}", spec.name);
         if let Some(function) = row.function {
             assert_eq!((spec.keys.first, spec.access), (1, function.access()), "{}", spec.name);
         }

@@ -124,6 +124,11 @@ pub(super) fn check<'b>(
             let chosen = number.and_then(|number| Database::new(number.try_into().ok()?));
             chosen.map_or(Ok(()), |chosen| rights.check_databases(Databases::only(chosen)))
         }
+        RespCommand::Rm => {
+            rights.check_databases(Databases::only(database))?;
+            let keys = super::removal::found_keys(introspection::behind_name(words));
+            return check_each(keys.unwrap_or_default(), |key| rights.check_key(key, wanted));
+        }
         // BCAST invalidations reveal the changed keys of every database.
         ClientTracking if !arguments.any(|word| word.eq_ignore_ascii_case(b"BCAST")) => Ok(()),
         RespCommand::Monitor => {

@@ -43,6 +43,8 @@ impl Way {
             (Publish, _) => Some(Self::Queued),
             // DUMP is followed by a pause step, which only the general path adds.
             (Dump, _) => None,
+            // A cluster may have to refuse these.
+            _ if command.module().is_some() => None,
             (_, Some(function)) if keys.first == 1 && keys.last == 1 && !keys.are_movable() => {
                 Some(Self::Function(function))
             }

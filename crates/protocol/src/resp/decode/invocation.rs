@@ -7,7 +7,8 @@ use crate::{AdminCommand, Context, ImmediateReply, ReplyContext, ReplyForm, Step
 use ringlane_types::call::Arguments;
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::key::Database;
-use ringlane_types::limit_errors;
+use ringlane_types::transaction::MIXED_VERSIONS;
+use ringlane_types::{ValueType, dump, limit_errors};
 
 pub(super) const KEY_LENGTH: Refusal = Refusal::Borrowed(limit_errors::KEY_LENGTH);
 
@@ -30,6 +31,31 @@ impl<'b> Invocation<'b, '_> {
     #[inline(always)]
     pub(super) fn argument(&mut self) -> Result<&'b [u8], Refusal> {
         self.arguments.next().ok_or(SYNTAX)
+    }
+
+    /// Refuses what an older node of the cluster could not execute or store.
+    #[inline]
+    pub(super) fn check_modules(&self) -> Result<(), Refusal> {
+        match self.context.limits.refuses_modules() && self.needs_modules() {
+            true => Err(MIXED_VERSIONS.into()),
+            false => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn needs_modules(&self) -> bool {
+        use RespCommand::{ClusterScan, Restore, RestoreAsking, Rm, Scan};
+        let mut arguments = self.arguments;
+        let is_module = |name: &[u8]| {
+            ValueType::ALL
+                .iter()
+                .any(|it| it.is_of_module() && name.eq_ignore_ascii_case(it.name().as_bytes()))
+        };
+        match self.command {
+            Restore | RestoreAsking => arguments.nth(2).is_some_and(dump::is_of_module),
+            Scan | ClusterScan | Rm => arguments.any(is_module),
+            command => command.module().is_some(),
+        }
     }
 
     /// The arguments of a command that returns a result for every argument, valid or not. Their

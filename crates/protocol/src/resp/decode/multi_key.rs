@@ -24,9 +24,9 @@ pub(super) struct KeysLeft {
 }
 
 impl KeysLeft {
-    /// Whether each key has its own element in the command's reply.
+    /// Whether the results of the keys go into an array that has begun.
     pub(super) fn are_listed(self) -> bool {
-        self.command.spec().command.gather == Gather::List
+        self.command.spec().command.gather == Gather::List || { self.command } == RespCommand::Rm
     }
 }
 
@@ -79,6 +79,11 @@ impl RespDecoder {
         if self.keys.is_none() {
             self.facts.set(Facts::SPLIT, false);
         }
+    }
+
+    /// Has the next steps take `count` keys of a `command` from the input.
+    pub(super) fn expect_keys(&mut self, command: RespCommand, count: u32) {
+        self.keys = Some(KeysLeft { command, count, left: count, on_line: false });
     }
 
     /// The request for the first of the keys.

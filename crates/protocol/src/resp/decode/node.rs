@@ -64,12 +64,11 @@ impl<'b> Invocation<'b, '_> {
             LatencyLatest | LatencyHistory | LatencyReset | LatencyDoctor => {
                 return self.about_stalls();
             }
-            ModuleList => self.data(|reply| reply.list(0)),
+            ModuleList => self.data(introspection::modules),
             AclHelp | ClientHelp | ClusterHelp | CommandHelp | ConfigHelp | LatencyHelp
             | MemoryHelp | ModuleHelp | ObjectHelp | PubSubHelp | SlowLogHelp | ScriptHelp
-            | FunctionHelp | SentinelHelp | XGroupHelp | XInfoHelp | CommandLogHelp => {
-                self.data(|reply| introspection::help(self.command, reply))
-            }
+            | FunctionHelp | SentinelHelp | XGroupHelp | XInfoHelp | CommandLogHelp
+            | JsonDebugHelp => self.data(|reply| introspection::help(self.command, reply)),
             SlowLogGet => self.ask(RespQuery::SlowLog(read_slow_count(self.arguments)?)),
             SlowLogLen => self.ask(RespQuery::SlowLog(SlowLogQuery::Length)),
             SlowLogReset => self.ask(RespQuery::SlowLog(SlowLogQuery::Reset)),
@@ -271,7 +270,7 @@ fn checked_pattern(pattern: &[u8]) -> Result<&[u8], Refusal> {
 }
 
 /// `cursor [MATCH pattern] [COUNT number] [TYPE type]`
-fn read_scan(mut words: Arguments<'_>) -> Result<Scan<'_>, Refusal> {
+pub(super) fn read_scan(mut words: Arguments<'_>) -> Result<Scan<'_>, Refusal> {
     let cursor = std::str::from_utf8(words.next().ok_or(SYNTAX)?).ok();
     let cursor = cursor.and_then(|cursor| cursor.parse().ok()).ok_or("ERR invalid cursor")?;
     read_scan_options(cursor, words, |_, _| Err(SYNTAX))

@@ -44,6 +44,7 @@ impl RespCommand {
             XRead XReadGroup XClaim XAutoClaim MSetEx LMove RPopLPush SMove LMPop ZMPop SInter SUnion SDiff SInterStore SUnionStore SDiffStore
             SInterCard ZInter ZUnion ZDiff ZInterStore ZUnionStore ZDiffStore ZInterCard ZRangeStore
             XDelEx XAckDel XAdd XTrim Sort SortRo PfCount PfMerge GeoSearchStore GeoRadius GeoRadiusByMember
+            JsonMGet JsonMSet
         )?;
         let call = ProgramCall { kind, arguments };
         if matches!(self, Self::XAdd | Self::XTrim) {
