@@ -4,7 +4,7 @@ import math
 import pickle
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 from asgiref.sync import sync_to_async
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache  # type: ignore[import-untyped]
@@ -20,6 +20,9 @@ from .errors import (
 
 # Django creates a backend for each thread and task. All of them share one pool.
 _clients: dict[str, Client[bytes]] = {}
+# Placeholders that show where KEY_FUNCTION puts a key and a version.
+_ANY_KEY = "\0"
+_ANY_VERSION = "\1"
 
 
 def _dumps(value: Any) -> bytes:
@@ -43,6 +46,11 @@ def _url(location: str | Sequence[str]) -> str:
     return start + ",".join(host for _, host, _ in parts) + end
 
 
+def _escaped(text: str) -> str:
+    """The glob pattern that matches only `text`."""
+    return re.sub(r"[\\*?\[\]]", r"\\\g<0>", text)
+
+
 def _in_thread(name: str) -> Callable[..., Any]:
     async def method(self: Any, *arguments: Any, **options: Any) -> Any:
         return await sync_to_async(getattr(self, name))(*arguments, **options)
@@ -51,7 +59,10 @@ def _in_thread(name: str) -> Callable[..., Any]:
 
 
 class RinglaneCache(BaseCache):  # type: ignore[misc]
-    """LOCATION is the client's URL or a list of nodes, and OPTIONS are the client's keywords, `lease` and `wait`."""
+    """LOCATION is the client's URL or a list of nodes.
+
+    OPTIONS are the client's keywords, `lease`, `wait` and `shared`.
+    """
 
     def __init__(self, location: str | Sequence[str], params: dict[str, Any]) -> None:
         super().__init__(params)
@@ -59,6 +70,7 @@ class RinglaneCache(BaseCache):  # type: ignore[misc]
         options = params.get("OPTIONS", {}).items()
         config = {name: value for name, value in options if name not in ("MAX_ENTRIES", "CULL_FREQUENCY")}
         self._loading = {name: config.pop(name) for name in ("lease", "wait") if name in config}
+        self._is_shared = config.pop("shared", False)
         identity = repr((location, config))
         self.client = _clients.get(identity) or _clients.setdefault(identity, Client(location, **config))
 
@@ -149,8 +161,37 @@ class RinglaneCache(BaseCache):  # type: ignore[misc]
         except TransientError:
             return loaded[0]
 
+    def delete_pattern(self, pattern: str, version: int | None = None) -> int:
+        """Deletes the keys of this cache that match a glob pattern, and returns their number."""
+        start, end = self._around_keys(version)
+        return self._delete_matching(_escaped(start) + pattern + _escaped(end))
+
     def clear(self) -> None:
-        self.client.flush()
+        if not self._is_shared:
+            self.client.flush()
+            return
+        start, end = self._around_keys(_ANY_VERSION)
+        glob = f"{_escaped(start)}*{_escaped(end)}".replace(_ANY_VERSION, "*")
+        # A glob cannot say "digits", and `app:*:*` also matches the keys of the prefix `app:other`.
+        own = f"{re.escape(start)}.*{re.escape(end)}".replace(_ANY_VERSION, r"-?\d+")
+        self._delete_matching(glob, re.compile(own.encode(), re.DOTALL).fullmatch)
+
+    def _around_keys(self, version: int | str | None) -> tuple[str, str]:
+        """What KEY_FUNCTION puts before and after a key."""
+        start, found, end = self.make_key(_ANY_KEY, version).partition(_ANY_KEY)
+        if not found:
+            raise ValueError("KEY_FUNCTION does not keep the key's text, so keys cannot be found by pattern")
+        return start, end
+
+    def _delete_matching(self, pattern: str, is_own: Callable[[bytes], object] = bool) -> int:
+        cursor, count = b"0", 0
+        while True:
+            page = self.client.command("SCAN", cursor, "MATCH", pattern, "COUNT", 1000)
+            cursor, keys = cast(tuple[bytes, list[bytes]], page)
+            # Unlike RM, this also removes the keys from the near cache.
+            count += self.client.delete_many([key for key in keys if is_own(key)])
+            if cursor == b"0":
+                return count
 
     # The inherited versions of these are not atomic, or send one key at a time.
     aincr = _in_thread("incr")
@@ -158,3 +199,4 @@ class RinglaneCache(BaseCache):  # type: ignore[misc]
     aget_many = _in_thread("get_many")
     aset_many = _in_thread("set_many")
     adelete_many = _in_thread("delete_many")
+    adelete_pattern = _in_thread("delete_pattern")

@@ -77,6 +77,28 @@ def test_django_counters_and_failed_keys(url):
     pytest.raises(ValueError, cache.decr, "huge")
 
 
+def test_django_deletes_only_the_keys_of_its_prefix(url):
+    from ringlane.django import RinglaneCache
+
+    def cache(prefix, **options):
+        return RinglaneCache(url, {"KEY_PREFIX": prefix, "OPTIONS": {"near_cache": True, **options}})
+
+    own, others = cache("a*", shared=True), [cache(prefix) for prefix in ("", "ab", "a*:b")]
+    for each in [own, *others]:
+        each.set_many({f"user:{number}": 1 for number in range(1500)} | {"page": 2})
+    own.set("user:1", 3, version=2)
+    assert own.get("user:1") == 1
+    assert (own.delete_pattern("user:*"), own.delete_pattern("user:*")) == (1500, 0)
+    assert (own.get("user:1"), own.get("page"), own.get("user:1", version=2)) == (None, 2, 3)
+    own.clear()
+    assert (own.get("page"), own.get("user:1", version=2)) == (None, None)
+    assert [other.get_many(["user:1", "page"]) for other in others] == [{"user:1": 1, "page": 2}] * 3
+    others[1].clear()
+    assert others[0].get("page") is None, "without the option, the database is flushed"
+    hashing = RinglaneCache(url, {"KEY_FUNCTION": lambda key, prefix, version: str(hash(key))})
+    pytest.raises(ValueError, hashing.delete_pattern, "*")
+
+
 def test_django_takes_a_list_of_nodes(url: str) -> None:
     from ringlane.django import RinglaneCache, _url
 
