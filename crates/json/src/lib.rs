@@ -1,6 +1,6 @@
 //! JSON documents, their paths, and the `JSON.*` commands.
 //!
-//! A document is a list of byte strings, its [rows](rows), which the caller stores like the elements of a Redis list.
+//! A document is a list of byte strings, its *rows*, which the caller stores like the elements of a Redis list.
 //! A small document is one row of text. A large one is cut so that a command reads and rewrites only the rows on its
 //! path. A command changes nothing itself: it returns [`Changes`], which the caller applies all or not at all.
 //!
