@@ -131,6 +131,9 @@ fn key_positions(command: RespCommand, words: &[&[u8]]) -> Option<impl Iterator<
 
 fn premise<'w>(command: RespCommand, words: &[&'w [u8]]) -> Option<Premise<'w>> {
     match command {
+        JsonSet if matches!(words, [_, _, b"$" | b".", _]) => None,
+        // RedisJSON and valkey-json differ in paths and numbers, and filters in their false positives.
+        _ if command.module().is_some() => Some(Premise::Unattainable),
         ZRemRangeByLex => Some(Premise::EqualScores(words[1])),
         ZRangeStore if has_any(words, &["BYLEX"]) => Some(Premise::EqualScores(words[2])),
         // Redis saturates at the wrong end where its own subtraction overflows.
@@ -187,4 +190,21 @@ fn expiring(command: RespCommand, words: &[&[u8]]) -> Option<Expiring> {
         _ if has_any(words, &["EX", "PX", "EXAT", "PXAT"]) => Expiring::Key,
         _ => Expiring::Nothing,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_the_writes_of_modules_only_that_of_a_whole_document_is_repeated() {
+        let is_repeated = |line: &str| {
+            let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            Footprint::of(Database::FIRST, &words).expect("it is known").premise.is_none()
+        };
+        assert!(is_repeated("JSON.SET key $ 1"));
+        for line in ["JSON.SET key $.a 1", "JSON.CLEAR key $.a", "BF.ADD key item"] {
+            assert!(!is_repeated(line), "{line}");
+        }
+    }
 }
