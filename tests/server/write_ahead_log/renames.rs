@@ -80,7 +80,9 @@ fn a_snapshot_keeps_the_former_key_of_a_value_that_is_renamed_meanwhile() {
     let client = &mut server.connect();
     (0..8).for_each(|number| push(client, &format!("{{t}}{number}")));
     assert!(redis(client, "BGSAVE").starts_with('+'));
-    std::thread::sleep(Duration::from_millis(500));
+    let files = || fs::read_dir(scene.0.data().join("unfinished")).into_iter().flatten().flatten();
+    let written = || files().flat_map(|it| it.metadata()).map(|it| it.len()).sum::<u64>();
+    server.wait_for("a part of the snapshot", |_| written() >= 512 << 10);
     let target = |number: usize| format!("{{t}}{number}{}", "-longer".repeat(number * 5));
     let size = || info(&server, "aof_current_size").parse::<usize>().expect("a number");
     let before = size();
