@@ -29,6 +29,8 @@ pub trait Memory {
     /// Prefetches bytes that are about to be searched. Each element's offset depends on the
     /// previous element, so a plain search would wait for one cache line after another.
     fn prefetch(&self, _bytes: &[u8]) {}
+    /// Counts work that has taken as long as reading `bytes` of blocks.
+    fn count_as_read(&self, _bytes: usize) {}
     /// Exchanges the buffer in which all collections encode their elements.
     fn swap_buffer(&mut self, _buffer: Vec<u8>) -> Vec<u8> {
         Vec::new()

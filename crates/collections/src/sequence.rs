@@ -331,6 +331,14 @@ impl Sequence {
         edit(&mut element[start..end])
     }
 
+    /// Replaces the list element `index` with one that is no longer.
+    pub(crate) fn overwrite(&mut self, index: usize, element: &[u8], memory: &mut impl Memory) {
+        let cursor = self.seek(index, memory);
+        let bytes = self.layout.element_bytes(&self.elements(cursor.place, memory)[cursor.at..]);
+        assert!(element.len() <= bytes, "a longer one could need memory");
+        self.replace(&Found { cursor, bytes }, element, 0, memory).expect("it fits");
+    }
+
     /// Replaces the first element with one of the same length. Returns false for another length.
     pub(crate) fn overwrite_first(&mut self, element: &[u8], memory: &mut impl Memory) -> bool {
         let bytes = self.layout.element_bytes(self.at_index(0, memory));

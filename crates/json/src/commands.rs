@@ -45,10 +45,16 @@ pub fn run<R: Rows + ?Sized>(
     limits: Limits,
     reply: &mut Vec<u8>,
 ) -> Outcome {
-    use KeyCommand::*;
     let document = Document::open(rows);
     let reply = DataWriter(reply);
     let mut call = Call { document: document.as_ref(), arguments, limits, reply };
+    let outcome = execute(command, &mut call);
+    document.iter().for_each(|it| rows.record_steps(it.steps()));
+    outcome
+}
+
+fn execute<R: Rows + ?Sized>(command: KeyCommand, call: &mut Call<'_, R>) -> Outcome {
+    use KeyCommand::*;
     let read = match command {
         JsonSet => return call.set(),
         JsonMerge => return call.merge(),
@@ -207,9 +213,10 @@ fn distinct<'d, R: Rows + ?Sized>(
     segments: &'d [path::Segment],
 ) -> Result<Vec<Node<'d>>, Refusal> {
     let mut matches = document.select(segments)?;
-    if matches.len() > 1 {
+    let place = |node: &Node<'_>| (node.row.index, node.at);
+    if !matches.is_sorted_by(|one, next| place(one) < place(next)) {
         let mut seen = BTreeSet::new();
-        matches.retain(|node| seen.insert((node.row, node.at)));
+        matches.retain(|node| seen.insert(place(node)));
     }
     Ok(matches)
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use ringlane_types::limit_errors::{COMPLEX_PATH, LONG_REPLY};
 
 use crate::number::Number;
-use crate::rows::{Rows, Split, sort_key, split_first, split_number};
+use crate::rows::{ARRAY, OBJECT, Rows, Split, sort_key, split_first, split_number};
 use crate::text::{Entries, Entry, split_member};
 use crate::{DEPTH_MAX, Refusal, TOO_DEEP};
 
@@ -32,6 +32,22 @@ pub(crate) enum Kind {
     Object,
 }
 
+/// The row that holds a value.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Row<'d> {
+    pub(crate) index: usize,
+    pub(crate) bytes: &'d [u8],
+    /// Where the row's own value begins.
+    pub(crate) value_at: usize,
+}
+
+impl<'d> Row<'d> {
+    /// The row whose `bytes` end with this `value`.
+    fn new(index: usize, bytes: &'d [u8], value: &[u8]) -> Self {
+        Self { index, bytes, value_at: bytes.len() - value.len() }
+    }
+}
+
 /// A value of a document, and its place.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Node<'d> {
@@ -39,9 +55,7 @@ pub(crate) struct Node<'d> {
     pub(crate) value: &'d [u8],
     /// Its name with the quotation marks, if it is a member of an object.
     pub(crate) name: &'d [u8],
-    /// The index of the row that has it, and where that row's own value begins.
-    pub(crate) row: usize,
-    pub(crate) row_value_at: usize,
+    pub(crate) row: Row<'d>,
     /// Its offset in the value of the row.
     pub(crate) at: usize,
     /// The arrays and objects that enclose it.
@@ -51,20 +65,22 @@ pub(crate) struct Node<'d> {
 impl<'d> Node<'d> {
     /// A value that is in no document.
     pub(crate) fn of_text(value: &'d [u8]) -> Self {
-        Self { value, name: b"", row: 0, row_value_at: 0, at: 0, depth: 0 }
+        Self { value, name: b"", row: Row::default(), at: 0, depth: 0 }
     }
 
+    #[inline]
     pub(crate) fn kind(&self) -> Kind {
-        match (self.split(), self.value.first()) {
-            (Some(Split { is_object: true, .. }), _) | (_, Some(b'{')) => Kind::Object,
-            (Some(_), _) | (_, Some(b'[')) => Kind::Array,
-            (_, Some(b'"')) => Kind::String,
-            (_, Some(b't' | b'f')) => Kind::Boolean,
-            (_, Some(b'-' | b'0'..=b'9')) => Kind::Number,
+        match self.value {
+            [b'{' | OBJECT, ..] => Kind::Object,
+            [b'[' | ARRAY, ..] => Kind::Array,
+            [b'"', ..] => Kind::String,
+            [b't' | b'f', ..] => Kind::Boolean,
+            [b'-' | b'0'..=b'9', ..] => Kind::Number,
             _ => Kind::Null,
         }
     }
 
+    #[inline]
     pub(crate) fn is_container(&self) -> bool {
         matches!(self.kind(), Kind::Array | Kind::Object)
     }
@@ -78,6 +94,7 @@ impl<'d> Node<'d> {
         (self.kind() == Kind::Number).then(|| Number::of(self.value))?
     }
 
+    #[inline]
     fn entry(&self, Entry { name, value, value_at }: Entry<'d>) -> Self {
         Self { value, name, at: self.at + value_at, depth: self.depth + 1, ..*self }
     }
@@ -88,8 +105,10 @@ impl<'d> Node<'d> {
         let rest = split_number(row).1;
         let (order, rest) = if split.is_object { split_number(rest) } else { (0, rest) };
         let (name, value) = if split.is_object { split_member(rest) } else { (&b""[..], rest) };
-        let row_value_at = row.len() - value.len();
-        (order, Self { value, name, row: index, row_value_at, at: 0, depth: self.depth + 1 })
+        (
+            order,
+            Self { value, name, row: Row::new(index, row, value), at: 0, depth: self.depth + 1 },
+        )
     }
 }
 
@@ -99,7 +118,8 @@ pub(crate) struct Document<'d, R: ?Sized> {
     pub(crate) root: Node<'d>,
     /// The next free id or order.
     pub(crate) next: u64,
-    steps_left: Cell<usize>,
+    steps: Cell<usize>,
+    steps_max: Cell<usize>,
 }
 
 impl<'d, R: Rows + ?Sized> Document<'d, R> {
@@ -107,15 +127,20 @@ impl<'d, R: Rows + ?Sized> Document<'d, R> {
     pub(crate) fn open(rows: &'d R) -> Option<Self> {
         let first = rows.iter_from(0).next()?;
         let (next, value) = split_first(first);
-        let root = Node { row_value_at: first.len() - value.len(), ..Node::of_text(value) };
-        let steps_left = Cell::new(STEPS_MIN + STEPS_PER_BYTE * rows.bytes());
-        Some(Self { rows, root, next, steps_left })
+        let root = Node { row: Row::new(0, first, value), ..Node::of_text(value) };
+        let steps_max = Cell::new(STEPS_MIN + STEPS_PER_BYTE * rows.bytes());
+        Some(Self { rows, root, next, steps: Cell::new(0), steps_max })
+    }
+
+    /// The steps that have been spent.
+    pub(crate) fn steps(&self) -> usize {
+        self.steps.get().min(self.steps_max.get())
     }
 
     #[inline]
     pub(crate) fn spend(&self, steps: usize) -> Result<(), Refusal> {
-        self.steps_left.set(self.steps_left.get().checked_sub(steps).ok_or(COMPLEX_PATH)?);
-        Ok(())
+        self.steps.update(|spent| spent.saturating_add(steps));
+        if self.steps.get() > self.steps_max.get() { Err(COMPLEX_PATH) } else { Ok(()) }
     }
 
     /// Spends the steps for visiting a value, and scanning these `bytes` of it.
@@ -126,7 +151,7 @@ impl<'d, R: Rows + ?Sized> Document<'d, R> {
 
     /// Allows the work that a command's arguments of this size can need.
     pub(crate) fn allow_for(&self, bytes: usize) {
-        self.steps_left.update(|steps| steps + ARGUMENT_STEPS * bytes);
+        self.steps_max.update(|steps| steps + ARGUMENT_STEPS * bytes);
     }
 
     /// The index of the first row of the split value `id`, or else of a later one.
@@ -182,7 +207,7 @@ impl<'d, R: Rows + ?Sized> Document<'d, R> {
         Ok(None)
     }
 
-    pub(crate) fn row(&self, index: usize) -> &'d [u8] {
+    fn row(&self, index: usize) -> &'d [u8] {
         self.rows.iter_from(index).next().expect("the row exists")
     }
 
@@ -248,8 +273,18 @@ impl<'d, R: Rows + ?Sized> Document<'d, R> {
         let members = (start..).zip(rows).map(|(index, row)| node.entry_in(split, index, row));
         let mut members = Vec::from_iter(members);
         self.spend(members.len())?;
-        members.sort_unstable_by_key(|(order, member)| (*order, member.row));
+        members.sort_unstable_by_key(|(order, member)| (*order, member.row.index));
         members.into_iter().try_for_each(|(_, member)| visit(member))
+    }
+
+    /// The entries of an array or object in their order.
+    pub(crate) fn entries(&self, node: &Node<'d>) -> Result<Vec<Node<'d>>, Refusal> {
+        let mut entries = Vec::new();
+        self.visit(node, |entry| {
+            entries.push(entry);
+            Ok(())
+        })?;
+        Ok(entries)
     }
 
     /// Appends the text of a value, unless `out` would exceed `bytes_max`.
@@ -297,14 +332,10 @@ impl<'d, R: Rows + ?Sized> Document<'d, R> {
         if !one.is_container() || one.kind() != other.kind() {
             return Ok(one.value == other.value);
         }
-        let [mut ours, mut theirs] = [Vec::new(), Vec::new()];
-        for (node, entries) in [(one, &mut ours), (other, &mut theirs)] {
-            self.visit(node, |entry| {
-                entries.push(entry);
-                Ok(())
-            })?;
-            entries.sort_by_key(|entry| entry.name);
-        }
+        let mut ours = self.entries(one)?;
+        let mut theirs = self.entries(other)?;
+        ours.sort_by_key(|entry| entry.name);
+        theirs.sort_by_key(|entry| entry.name);
         if ours.len() != theirs.len() {
             return Ok(false);
         }

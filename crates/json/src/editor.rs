@@ -10,7 +10,7 @@ use std::ops::Range;
 use ringlane_types::call::Arguments;
 
 use crate::canonical::Canonical;
-use crate::document::{Document, Node};
+use crate::document::{Document, Node, Row};
 use crate::rows::{self, Rows, Split, Splitter, begin_row, sort_key, split_number};
 use crate::text::Entries;
 use crate::{DEPTH_MAX, Refusal, TOO_DEEP};
@@ -20,6 +20,8 @@ use crate::{DEPTH_MAX, Refusal, TOO_DEEP};
 pub struct Changes {
     /// New rows as [arguments](Arguments), each with the index of the row that they precede.
     pub inserted: Vec<(usize, Vec<u8>)>,
+    /// Rows that take the place of one that is at least as long, which needs no memory.
+    pub overwritten: Vec<(usize, Vec<u8>)>,
     /// The rows to remove. No insertion is in the midst of them.
     pub removed: Vec<Range<usize>>,
 }
@@ -27,7 +29,7 @@ pub struct Changes {
 impl Changes {
     /// Whether the document stays as it is.
     pub fn is_empty(&self) -> bool {
-        self.inserted.is_empty() && self.removed.is_empty()
+        self.inserted.is_empty() && self.overwritten.is_empty() && self.removed.is_empty()
     }
 
     /// Replaces a document of `count` rows by the one with this `text`.
@@ -37,15 +39,22 @@ impl Changes {
 
     /// Removes a document of `count` rows.
     pub(crate) fn of_removal(count: usize) -> Self {
-        Self { inserted: Vec::new(), removed: Vec::from_iter((count > 0).then_some(0..count)) }
+        Self { removed: Vec::from_iter((count > 0).then_some(0..count)), ..Self::default() }
+    }
+
+    fn replace(&mut self, old: Row<'_>, new: Vec<u8>) {
+        if new.len() <= old.bytes.len() {
+            return self.overwritten.push((old.index, new));
+        }
+        self.inserted.push((old.index, argument(&new)));
+        self.removed.push(old.index..old.index + 1);
     }
 }
 
 /// Replaces a `range` of the value in a row. Commas are added and removed as needed.
 #[derive(Debug)]
-struct TextEdit {
-    row: usize,
-    row_value_at: usize,
+struct TextEdit<'d> {
+    row: Row<'d>,
     range: Range<usize>,
     text: Vec<u8>,
 }
@@ -61,7 +70,7 @@ struct NewEntry {
 
 pub(crate) struct Editor<'e, 'd, R: ?Sized> {
     document: &'e Document<'d, R>,
-    edits: Vec<TextEdit>,
+    edits: Vec<TextEdit<'d>>,
     entries: Vec<NewEntry>,
     /// Rows to remove, with the id that they have.
     removals: Vec<(u64, Range<usize>)>,
@@ -88,31 +97,34 @@ impl<'e, 'd, R: Rows + ?Sized> Editor<'e, 'd, R> {
         }
     }
 
-    /// Checks that a value fits at this `depth`, and that a path has not multiplied it beyond all limits.
-    fn admit(&mut self, depth: usize, value: &Canonical) -> Result<(), Refusal> {
-        if depth + value.depth > DEPTH_MAX {
-            return Err(TOO_DEEP);
-        }
-        let left = self.bytes_left.checked_sub(value.text.len());
+    /// Checks that a path has not multiplied a text beyond all limits.
+    fn admit_text(&mut self, text: &[u8]) -> Result<(), Refusal> {
+        let left = self.bytes_left.checked_sub(text.len());
         self.bytes_left = left.ok_or(ringlane_types::limit_errors::LONG_VALUE)?;
         Ok(())
     }
 
-    fn edit(&mut self, node: &Node<'_>, range: Range<usize>, text: Vec<u8>) {
-        self.edits.push(TextEdit { row: node.row, row_value_at: node.row_value_at, range, text });
+    fn edit(&mut self, node: &Node<'d>, range: Range<usize>, text: Vec<u8>) {
+        self.edits.push(TextEdit { row: node.row, range, text });
     }
 
     pub(crate) fn replace(&mut self, node: &Node<'d>, value: &Canonical) -> Result<(), Refusal> {
-        self.admit(node.depth, value)?;
-        self.edit(node, node.at..node.at + node.value.len(), value.text.clone());
+        check_depth(node.depth, value)?;
+        self.replace_text(node, value.text.clone())
+    }
+
+    /// Replaces a value by canonical `text` that is nested no deeper than the value.
+    pub(crate) fn replace_text(&mut self, node: &Node<'d>, text: Vec<u8>) -> Result<(), Refusal> {
+        self.admit_text(&text)?;
+        self.edit(node, node.at..node.at + node.value.len(), text);
         self.drop_rows(node)
     }
 
     /// Removes an entry from its array or object.
     pub(crate) fn remove(&mut self, node: &Node<'d>) -> Result<(), Refusal> {
         if node.at == 0 {
-            let id = split_number(self.document.rows.beginning(node.row)).0;
-            self.removals.push((id, node.row..node.row + 1));
+            let id = split_number(node.row.bytes).0;
+            self.removals.push((id, node.row.index..node.row.index + 1));
         } else {
             let name_bytes = if node.name.is_empty() { 0 } else { node.name.len() + 1 };
             let start = node.at.saturating_sub(name_bytes);
@@ -138,7 +150,10 @@ impl<'e, 'd, R: Rows + ?Sized> Editor<'e, 'd, R> {
         index: usize,
         values: &[Canonical],
     ) -> Result<(), Refusal> {
-        values.iter().try_for_each(|value| self.admit(array.depth + 1, value))?;
+        for value in values {
+            check_depth(array.depth + 1, value)?;
+            self.admit_text(&value.text)?;
+        }
         let texts = values.iter().map(|value| value.text.clone());
         if let Some(split @ Split { id, .. }) = array.split() {
             let rows = self.document.rows_of(split)?;
@@ -159,9 +174,10 @@ impl<'e, 'd, R: Rows + ?Sized> Editor<'e, 'd, R> {
         name: &[u8],
         value: &Canonical,
     ) -> Result<(), Refusal> {
-        self.admit(object.depth + 1, value)?;
+        check_depth(object.depth + 1, value)?;
+        self.admit_text(&value.text)?;
         self.document.spend_on(name.len())?;
-        if !self.added.insert((object.row, object.at, name.into())) {
+        if !self.added.insert((object.row.index, object.at, name.into())) {
             return Ok(());
         }
         if let Some(split @ Split { id, .. }) = object.split() {
@@ -179,34 +195,37 @@ impl<'e, 'd, R: Rows + ?Sized> Editor<'e, 'd, R> {
         self.drop_covered();
         let count = self.edits.len() + self.entries.len() + self.removals.len();
         let mut splitter = Splitter::new(self.document.next);
-        let mut inserted = self.new_rows(&mut splitter);
-        let mut removed = self.dropped_rows;
-        removed.extend(self.removals.into_iter().map(|(_, rows)| rows));
+        let inserted = self.new_rows(&mut splitter);
+        let mut changes = Changes { inserted, removed: self.dropped_rows, overwritten: Vec::new() };
+        changes.removed.extend(self.removals.into_iter().map(|(_, rows)| rows));
         let mut root = None;
-        for edits in self.edits.chunk_by(|one, next| one.row == next.row) {
-            let TextEdit { row: index, row_value_at, .. } = edits[0];
-            let (head, old) = self.document.row(index).split_at(row_value_at);
-            let value = edited(old, edits);
-            if index == 0 {
-                root = Some(value);
+        let mut value = Vec::new();
+        for edits in self.edits.chunk_by(|one, next| one.row.index == next.row.index) {
+            let old = edits[0].row;
+            let (head, old_value) = old.bytes.split_at(old.value_at);
+            apply_edits(old_value, edits, &mut value);
+            if old.index == 0 {
+                root = Some(std::mem::take(&mut value));
                 continue;
             }
-            let mut row = head.to_vec();
+            let mut row = Vec::with_capacity(head.len() + value.len());
+            row.extend_from_slice(head);
             splitter.store(&value, &mut row);
-            inserted.push((index, argument(&row)));
-            removed.push(index..index + 1);
+            changes.replace(old, row);
         }
         if root.is_some() || splitter.next != self.document.next {
-            let root = root.as_deref().unwrap_or(self.document.root.value);
-            inserted.push((0, argument(splitter.store_root(root, &mut Vec::new()))));
-            removed.push(0..1);
+            let mut row = Vec::new();
+            splitter.store_root(root.as_deref().unwrap_or(self.document.root.value), &mut row);
+            changes.replace(self.document.root.row, row);
         }
         if !splitter.rows.is_empty() {
-            inserted.push((self.document.rows.count(), splitter.rows));
+            changes.inserted.push((self.document.rows.count(), splitter.rows));
         }
         // At one index, new entries precede the replacement of the row, and the rows with new ids.
-        inserted.sort_by_key(|(index, _)| *index);
-        (Changes { inserted, removed: disjoint(removed) }, count)
+        changes.inserted.sort_by_key(|(index, _)| *index);
+        changes.overwritten.sort_by_key(|(index, _)| *index);
+        changes.removed = disjoint(changes.removed);
+        (changes, count)
     }
 
     /// Drops the edits inside values that are replaced or removed, and sorts the others.
@@ -215,14 +234,14 @@ impl<'e, 'd, R: Rows + ?Sized> Editor<'e, 'd, R> {
         self.removals.retain(|(id, _)| !self.dropped.contains(id));
         let removals = self.removals.iter().map(|(_, rows)| rows);
         let removed = disjoint(removals.chain(&self.dropped_rows).cloned().collect());
-        self.edits.sort_by_key(|edit| (edit.row, edit.range.start, Reverse(edit.range.end)));
+        self.edits.sort_by_key(|edit| (edit.row.index, edit.range.start, Reverse(edit.range.end)));
         let mut passed = (0, 0);
         self.edits.retain(|edit| {
-            let next = removed.get(removed.partition_point(|rows| rows.end <= edit.row));
-            let stays = (edit.row, edit.range.start) >= passed
-                && next.is_none_or(|rows| !rows.contains(&edit.row));
+            let next = removed.get(removed.partition_point(|rows| rows.end <= edit.row.index));
+            let stays = (edit.row.index, edit.range.start) >= passed
+                && next.is_none_or(|rows| !rows.contains(&edit.row.index));
             if stays {
-                passed = (edit.row, edit.range.end);
+                passed = (edit.row.index, edit.range.end);
             }
             stays
         });
@@ -240,6 +259,11 @@ impl<'e, 'd, R: Rows + ?Sized> Editor<'e, 'd, R> {
         rows.sort_by_key(|(entry, _)| (entry.index, entry.id, sort_key(&entry.name)));
         rows.into_iter().map(|(entry, row)| (entry.index, row)).collect()
     }
+}
+
+/// Checks that a value fits at this `depth`.
+fn check_depth(depth: usize, value: &Canonical) -> Result<(), Refusal> {
+    if depth + value.depth > DEPTH_MAX { Err(TOO_DEEP) } else { Ok(()) }
 }
 
 fn argument(row: &[u8]) -> Vec<u8> {
@@ -260,17 +284,17 @@ fn disjoint(mut ranges: Vec<Range<usize>>) -> Vec<Range<usize>> {
     ranges
 }
 
-/// Applies sorted `edits` that do not overlap to the value of a row.
-fn edited(old: &[u8], edits: &[TextEdit]) -> Vec<u8> {
-    let mut new = Vec::with_capacity(old.len() + edits[0].text.len() + 1);
+/// Replaces `new` by the `old` value of a row after sorted `edits` that do not overlap.
+fn apply_edits(old: &[u8], edits: &[TextEdit<'_>], new: &mut Vec<u8>) {
+    new.clear();
+    new.reserve(old.len() + edits[0].text.len() + 1);
     let mut at = 0;
     for TextEdit { range, text, .. } in edits {
-        join(&old[at..range.start], &mut new);
-        join(text, &mut new);
+        join(&old[at..range.start], new);
+        join(text, new);
         at = range.end;
     }
-    join(&old[at..], &mut new);
-    new
+    join(&old[at..], new);
 }
 
 /// Appends whole tokens, with exactly one comma between two entries.

@@ -40,6 +40,9 @@ pub(crate) fn length(text: &[u8]) -> Option<usize> {
 impl Number {
     /// `None` unless `text` is a finite number.
     pub(crate) fn of(text: &[u8]) -> Option<Self> {
+        if let Some(short) = ringlane_types::call::integer(text) {
+            return Some(Self::Integer(short.into()));
+        }
         let text = std::str::from_utf8(text).ok()?;
         let integer = text.parse().ok().and_then(Self::integer);
         integer.or_else(|| text.parse().ok().filter(|it: &f64| it.is_finite()).map(Self::Float))
@@ -98,6 +101,9 @@ impl Number {
     /// The shortest text that is read as the same number. That of a float has a point or an exponent.
     pub(crate) fn to_text(self) -> Vec<u8> {
         match self {
+            Self::Integer(value) if let Ok(short) = i64::try_from(value) => {
+                itoa::Buffer::new().format(short).into()
+            }
             Self::Integer(value) => itoa::Buffer::new().format(value).into(),
             Self::Float(value) => serde_json::to_vec(&value).expect("a number can be written"),
         }

@@ -28,8 +28,8 @@ pub(crate) const TEXT_BYTES_MAX: usize = if cfg!(test) { 24 } else { 1000 };
 /// Members are sorted by this many bytes of their names, which are within the beginning of a row.
 const SORTED_NAME_BYTES: usize = if cfg!(test) { 4 } else { 1024 };
 
-const ARRAY: u8 = 1;
-const OBJECT: u8 = 2;
+pub(crate) const ARRAY: u8 = 1;
+pub(crate) const OBJECT: u8 = 2;
 const SPLIT_ROOT: u8 = 3;
 const SHORT_NUMBER_MAX: u8 = 247;
 
@@ -49,6 +49,9 @@ pub trait Rows {
 
     /// The index of the first row for whose beginning `is_before` is false, and at least 1.
     fn partition_point(&self, is_before: impl Fn(&[u8]) -> bool) -> usize;
+
+    /// Is told the work of a command that has ended, in visited values.
+    fn record_steps(&self, _steps: usize) {}
 }
 
 impl<T: AsRef<[u8]>> Rows for [T] {

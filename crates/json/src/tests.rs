@@ -12,7 +12,7 @@ mod model;
 #[derive(Clone, Debug, Default)]
 struct Bench {
     rows: Vec<Vec<u8>>,
-    /// The bytes of the rows that the last command has inserted.
+    /// The bytes of the rows that the last command has written.
     written_bytes: usize,
 }
 
@@ -23,7 +23,7 @@ impl Bench {
         bench
     }
 
-    /// Runs a command, and returns the lines of its reply but for the lengths of strings.
+    /// Runs a command, and returns the lines of its reply without the lengths of strings.
     fn ask(&mut self, command: KeyCommand, words: &[&str]) -> String {
         let mut arguments = Vec::new();
         words.iter().for_each(|word| Arguments::push(&mut arguments, word.as_bytes()));
@@ -37,8 +37,12 @@ impl Bench {
         Vec::from_iter(reply.split_terminator("\r\n").filter(|it| !it.starts_with('$'))).join(" ")
     }
 
-    fn apply(&mut self, Changes { inserted, removed }: Changes) {
-        self.written_bytes = inserted.iter().map(|(_, rows)| rows.len()).sum();
+    fn apply(&mut self, Changes { inserted, overwritten, removed }: Changes) {
+        self.written_bytes = inserted.iter().chain(&overwritten).map(|(_, rows)| rows.len()).sum();
+        for (index, row) in overwritten {
+            assert!(row.len() <= self.rows[index].len(), "it needs no memory");
+            self.rows[index] = row;
+        }
         let old = std::mem::take(&mut self.rows);
         let mut inserted = inserted.iter().peekable();
         for index in 0..=old.len() {

@@ -59,6 +59,11 @@ impl<'b> Call<'b> {
             | KeyCommand::DelEx
             | KeyCommand::Set => true,
             KeyCommand::PfAdd => self.has_many_arguments(),
+            KeyCommand::JsonResp | KeyCommand::JsonMemory | KeyCommand::JsonArrIndex => true,
+            KeyCommand::JsonGet => { self.arguments }.any(is_searching_path),
+            function if function.value_type() == ValueType::Json => {
+                self.arguments.take(1).any(is_searching_path) || self.has_many_arguments()
+            }
             _ => self.goes_through_elements(),
         }
     }
@@ -616,6 +621,12 @@ functions! {
 /// listing a result for each.
 pub fn is_legacy_path(path: &[u8]) -> bool {
     !matches!(path, [b'$'] | [b'$', b'.' | b'[' | b' ' | b'\t' | b'\r' | b'\n', ..])
+}
+
+/// Whether a JSON path may have a wildcard, a filter, a slice, a union or a recursive descent.
+fn is_searching_path(path: &[u8]) -> bool {
+    path.iter().any(|byte| matches!(byte, b'*' | b'?' | b':' | b','))
+        || path.array_windows().any(|pair| pair == b"..")
 }
 
 /// How the bits of several values are combined.

@@ -314,9 +314,9 @@ fn largest(command: RespCommand) -> &'static [(usize, &'static str)] {
         LatencyHistory => &[(FLOOD, "LATENCY HISTORY command")],
         LatencyReset => &[(FLOOD, "LATENCY RESET")],
         LatencyDoctor => &[(FLOOD, "LATENCY DOCTOR")],
-        // A connection that watches takes no further commands; `benches/observing.py` measures that.
+        // A connection that watches takes no further commands.
         Monitor => &[(LONG, "MONITOR {key}")],
-        // Refused here; `benches/snapshot.py` measures the turns of a snapshot.
+        // Refused here, since the node has no directory for snapshots.
         Save => &[(FLOOD, "SAVE")],
         BgSave => &[(FLOOD, "BGSAVE")],
         BgRewriteAof => &[(FLOOD, "BGREWRITEAOF")],
@@ -520,6 +520,15 @@ fn each_command_of_redis_is_short_turns_at_its_largest() {
         }
     }
     assert!(too_long.is_empty(), "{too_long:?}");
+}
+
+#[test]
+fn pipelined_searches_of_a_short_document_are_short_turns() {
+    let server = measured(&[]);
+    let nested = format!("JSON.SET nested $ {}{}", "[".repeat(100), "]".repeat(100));
+    converse(&server, &encode(&nested));
+    let commands = encode("JSON.GET nested $..*..*..x").repeat(100);
+    judge("JSON.GET", longest_turn_after(&server, || (), || converse(&server, &commands)));
 }
 
 #[test]

@@ -4,9 +4,12 @@ use ringlane_json::{Changes, Limits, Rows};
 use ringlane_types::call::{Arguments, KeyCommand};
 
 use crate::command_context::{CommandContext, Outcome};
-use crate::layout::{Layout, string, text};
+use crate::layout::{Layout, push_listed, string, text};
 use crate::memory::Memory;
 use crate::sequence::Sequence;
+
+/// The bytes of blocks that take as long to read as a step through a document.
+const BYTES_PER_STEP: usize = 64;
 
 struct StoredRows<'r, M> {
     list: &'r Sequence,
@@ -44,6 +47,10 @@ impl<M: Memory> Rows for StoredRows<'_, M> {
         row_in(self.list.beginning_of(index, self.memory))
     }
 
+    fn record_steps(&self, steps: usize) {
+        self.memory.count_as_read(steps * BYTES_PER_STEP);
+    }
+
     fn partition_point(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
         self.list.partition_point(false, self.memory, |element| is_before(row_in(element))).0
     }
@@ -58,27 +65,11 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         if changes.is_empty() || !self.may_remove_replied() {
             return Ok(());
         }
-        if !self.overwrite_row(&changes) {
-            self.insert_rows(&changes.inserted)?;
-            self.remove_old_rows(&changes);
-        }
+        self.insert_rows(&changes.inserted)?;
+        self.overwrite_rows(&changes);
+        self.remove_old_rows(&changes);
         self.has_changed = true;
         Ok(())
-    }
-
-    /// Applies the `changes` if they only replace a row by one of the same length.
-    fn overwrite_row(&mut self, Changes { inserted, removed }: &Changes) -> bool {
-        let ([(index, rows)], [old]) = (&inserted[..], &removed[..]) else { return false };
-        let mut rows = Arguments(rows);
-        let row = rows.next().unwrap_or_default();
-        let list = &mut self.collection.elements;
-        let (start, end) = string(list.beginning_of(old.start, self.memory));
-        let is_in_place = old.len() == 1 && (old.start..=old.end).contains(index);
-        let fits = is_in_place && rows.0.is_empty() && row.len() == end - start;
-        if fits {
-            list.edit(old.start, self.memory, |old| old.copy_from_slice(row));
-        }
-        fits
     }
 
     /// Inserts all rows, or none.
@@ -103,17 +94,39 @@ impl<M: Memory> CommandContext<'_, '_, M> {
         outcome
     }
 
+    /// Overwrites rows once the new ones are inserted.
+    fn overwrite_rows(&mut self, Changes { inserted, overwritten, .. }: &Changes) {
+        let mut shifted = index_shifter(inserted);
+        for (index, row) in overwritten {
+            self.element.clear();
+            push_listed(&mut self.element, row);
+            self.collection.elements.overwrite(shifted(*index), &self.element, self.memory);
+        }
+    }
+
     /// Removes the old rows once the new ones are inserted.
-    fn remove_old_rows(&mut self, Changes { inserted, removed }: &Changes) {
-        let mut inserted = inserted.iter().peekable();
-        let mut added = 0;
+    fn remove_old_rows(&mut self, Changes { inserted, removed, .. }: &Changes) {
+        let mut shifted = index_shifter(inserted);
         let mut gone = 0;
         for old in removed {
-            while let Some((_, rows)) = inserted.next_if(|(index, _)| *index <= old.start) {
-                added += Arguments(rows).count();
-            }
-            self.collection.elements.remove_range(old.start + added - gone, old.len(), self.memory);
+            self.collection.elements.remove_range(
+                shifted(old.start) - gone,
+                old.len(),
+                self.memory,
+            );
             gone += old.len();
         }
+    }
+}
+
+/// Maps the ascending indexes of old rows to those that they have after the rows are `inserted`.
+fn index_shifter(inserted: &[(usize, Vec<u8>)]) -> impl FnMut(usize) -> usize {
+    let mut inserted = inserted.iter().peekable();
+    let mut added = 0;
+    move |old| {
+        while let Some((_, rows)) = inserted.next_if(|(index, _)| *index <= old) {
+            added += Arguments(rows).count();
+        }
+        old + added
     }
 }

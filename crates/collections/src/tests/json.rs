@@ -37,6 +37,28 @@ fn a_document_changes_wholly_or_not_at_all_when_memory_runs_out() {
 }
 
 #[test]
+fn commands_that_remove_values_need_no_memory() {
+    let numbers = format!("[{}]", vec!["1234567"; 3000].join(","));
+    for (command, arguments) in [
+        (JsonClear, "$"),
+        (JsonClear, "$.numbers"),
+        (JsonClear, "$.numbers[*]"),
+        (JsonClear, "$.users.*"),
+        (JsonDel, "$..name"),
+        (JsonArrPop, "$..visits"),
+        (JsonArrTrim, "$.numbers 7 8"),
+    ] {
+        let [full, ample] = [0, usize::MAX].map(|left| {
+            let mut bench = Bench::new(ValueType::Json);
+            bench.ask(JsonSet, &format!(r#"$ {{"numbers":{numbers},"users":{}}}"#, users(200)));
+            bench.memory.left = left;
+            [bench.ask(command, arguments), bench.ask(JsonGet, "")]
+        });
+        assert!(full == ample && !full[0].starts_with('-'), "{command:?} {arguments}: {}", full[0]);
+    }
+}
+
+#[test]
 fn a_number_changes_without_a_look_at_the_long_string_beside_it() {
     let mut bench = Bench::new(ValueType::Json);
     let long = "x".repeat(90_000);

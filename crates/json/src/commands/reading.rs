@@ -156,13 +156,9 @@ impl<'c, R: Rows + ?Sized> Call<'c, R> {
         let path = self.last_path()?;
         let document = self.existing();
         self.describe_each(&path, Some(Kind::Object), |object, reply| {
-            let mut names = Vec::new();
-            document?.visit(object, |member| {
-                names.push(member.name);
-                Ok(())
-            })?;
-            reply.list(names.len());
-            names.into_iter().for_each(|name| reply.bytes(&unquoted(name)));
+            let members = document?.entries(object)?;
+            reply.list(members.len());
+            members.iter().for_each(|member| reply.bytes(&unquoted(member.name)));
             Ok(())
         })
     }
@@ -199,7 +195,7 @@ fn stored_bytes<'d, R: Rows + ?Sized>(
     let mut bytes = node.value.len();
     if node.split().is_some() {
         document.visit(node, |entry| {
-            stored_bytes(document, &entry).map(|it| bytes += entry.row_value_at + it)
+            stored_bytes(document, &entry).map(|it| bytes += entry.row.value_at + it)
         })?;
     }
     Ok(bytes)
@@ -221,11 +217,7 @@ fn write_resp<'d, R: Rows + ?Sized>(
         Kind::String => reply.bytes(&unquoted(node.value)),
         kind @ (Kind::Array | Kind::Object) => {
             let is_object = kind == Kind::Object;
-            let mut entries = Vec::new();
-            document.visit(node, |entry| {
-                entries.push(entry);
-                Ok(())
-            })?;
+            let entries = document.entries(node)?;
             reply.list(1 + entries.len() * if is_object { 2 } else { 1 });
             reply.word(if is_object { "{" } else { "[" });
             for entry in entries {

@@ -1,7 +1,6 @@
 //! The commands that change numbers, strings and booleans.
 
 use super::{Call, Outcome};
-use crate::canonical::Canonical;
 use crate::document::Kind;
 use crate::number::Number;
 use crate::text::unquoted;
@@ -9,10 +8,6 @@ use crate::{Refusal, Rows, path};
 
 const NOT_A_NUMBER: Refusal = "ERR the value is not a number";
 const NOT_A_STRING: Refusal = "ERR the value is not a JSON string: put it in quotation marks";
-
-fn scalar(text: impl Into<Vec<u8>>) -> Canonical {
-    Canonical { text: text.into(), depth: 0 }
-}
 
 impl<R: Rows + ?Sized> Call<'_, R> {
     /// JSON.NUMINCRBY and JSON.NUMMULTBY. The result for a legacy path is in a list too.
@@ -29,7 +24,7 @@ impl<R: Rows + ?Sized> Call<'_, R> {
         self.edit_each(&path, Kind::Number, |node, editor, reply| {
             let result = operation(node.number().ok_or(NOT_A_NUMBER)?, operand)?;
             result.reply(reply);
-            editor.replace(node, &scalar(result.to_text()))
+            editor.replace_text(node, result.to_text())
         })
     }
 
@@ -44,7 +39,7 @@ impl<R: Rows + ?Sized> Call<'_, R> {
             } else {
                 reply.integer(is_true.into())
             }
-            editor.replace(node, &scalar(text))
+            editor.replace_text(node, text.into())
         })
     }
 
@@ -57,7 +52,7 @@ impl<R: Rows + ?Sized> Call<'_, R> {
         self.edit_each(&path, Kind::String, |node, editor, reply| {
             let text = [&node.value[..node.value.len() - 1], added].concat();
             reply.integer(unquoted(&text).len() as i64);
-            editor.replace(node, &scalar(text))
+            editor.replace_text(node, text)
         })
     }
 }

@@ -131,7 +131,7 @@ impl<R: Rows + ?Sized> Call<'_, R> {
                 _ if node.number().is_some_and(|it| it.to_float() != 0.0) => "0",
                 _ => continue,
             };
-            editor.replace(&node, &Canonical { text: text.into(), depth: 0 })?;
+            editor.replace_text(&node, text.into())?;
         }
         let (changes, count) = editor.finish();
         self.reply.integer(count as i64);

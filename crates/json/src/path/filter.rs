@@ -47,7 +47,7 @@ impl<'d, R: Rows + ?Sized> Selection<'d, R> {
             Condition::Any(list) => self.has_outcome(list, true, current)?,
             Condition::All(list) => !self.has_outcome(list, false, current)?,
             Condition::Not(inner) => !self.holds(inner, current)?,
-            Condition::Exists(query) => !self.query(query, current)?.is_empty(),
+            Condition::Exists(query) => self.query(query, current)?.0 > 0,
             Condition::Equal(one, other) => self.are_equal(value(one)?, value(other)?)?,
             Condition::Less { operands: [one, other], or_equal } => {
                 let [one, other] = [value(one)?, value(other)?];
@@ -77,18 +77,29 @@ impl<'d, R: Rows + ?Sized> Selection<'d, R> {
         Ok(false)
     }
 
-    fn query(&self, query: &'d Query, current: Node<'d>) -> Result<Vec<Node<'d>>, Refusal> {
+    /// The number of the matches of a query, and the first.
+    fn query(
+        &self,
+        query: &'d Query,
+        current: Node<'d>,
+    ) -> Result<(usize, Option<Node<'d>>), Refusal> {
         self.document.spend(1)?;
-        self.select(if query.is_absolute { self.document.root } else { current }, &query.segments)
+        let start = if query.is_absolute { self.document.root } else { current };
+        match self.follow(start, &query.segments)? {
+            (Some(node), rest @ [_, ..]) => {
+                self.select(node, rest).map(|all| (all.len(), all.first().copied()))
+            }
+            (only, _) => Ok((only.iter().len(), only)),
+        }
     }
 
     /// Evaluates an operand, and spends the steps for reading its text.
     fn value(&self, operand: &'d Operand, current: Node<'d>) -> Result<Value<'d>, Refusal> {
         let value = match operand {
             Operand::Literal(text) => Value::Node(Node::of_text(text)),
-            Operand::Count(query) => Value::Count(self.query(query, current)?.len()),
-            Operand::Value(query) => match self.query(query, current)?[..] {
-                [only] => Value::Node(only),
+            Operand::Count(query) => Value::Count(self.query(query, current)?.0),
+            Operand::Value(query) => match self.query(query, current)? {
+                (1, Some(only)) => Value::Node(only),
                 _ => Value::Nothing,
             },
             Operand::Length(inner) => match self.value(inner, current)? {
@@ -130,7 +141,7 @@ impl<'d, R: Rows + ?Sized> Selection<'d, R> {
 }
 
 fn is_less(one: Value<'_>, other: Value<'_>) -> bool {
-    let numbers = one.number().zip(other.number()).map(|(one, other)| one.compare(other));
+    let numbers = one.number().and_then(|one| Some(one.compare(other.number()?)));
     let strings = || Some(unquoted(one.string()?).cmp(&unquoted(other.string()?)));
     numbers.or_else(strings) == Some(Ordering::Less)
 }

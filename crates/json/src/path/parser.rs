@@ -180,20 +180,21 @@ impl<'p> Parser<'p> {
     }
 
     fn condition(&mut self) -> Parsed<Condition> {
-        let all = |parser: &mut Self| parser.list("&&", Self::basic).map(Condition::All);
-        self.nested(|parser| parser.list("||", all)).map(Condition::Any)
+        let all = |parser: &mut Self| parser.list("&&", Self::basic, Condition::All);
+        self.nested(|parser| parser.list("||", all, Condition::Any))
     }
 
     fn list(
         &mut self,
         operator: &str,
         parse: impl Fn(&mut Self) -> Parsed<Condition>,
-    ) -> Parsed<Vec<Condition>> {
+        combine: fn(Vec<Condition>) -> Condition,
+    ) -> Parsed<Condition> {
         let mut list = vec![parse(self)?];
         while self.accept(operator) {
             list.push(parse(self)?);
         }
-        Ok(list)
+        Ok(if list.len() == 1 { list.remove(0) } else { combine(list) })
     }
 
     /// A condition in parentheses, a test or a comparison.

@@ -30,7 +30,8 @@ impl<'d, R: Rows + ?Sized> Selection<'d, R> {
         start: Node<'d>,
         segments: &'d [Segment],
     ) -> Result<Vec<Node<'d>>, Refusal> {
-        let mut nodes = vec![start];
+        let (start, segments) = self.follow(start, segments)?;
+        let mut nodes = Vec::from_iter(start);
         let mut next = Vec::new();
         for segment in segments {
             self.document.spend(1)?;
@@ -45,14 +46,36 @@ impl<'d, R: Rows + ?Sized> Selection<'d, R> {
         Ok(nodes)
     }
 
+    /// Follows the first `segments` as far as they can have only one match. Returns that, and the other segments.
+    pub(super) fn follow(
+        &self,
+        mut node: Node<'d>,
+        mut segments: &'d [Segment],
+    ) -> Result<(Option<Node<'d>>, &'d [Segment]), Refusal> {
+        loop {
+            let child = match segments.first() {
+                Some(Segment::Child(Selector::Name(name))) => self.document.member(&node, name)?,
+                Some(Segment::Child(Selector::Index(at))) => self.document.element(&node, *at)?,
+                _ => return Ok((Some(node), segments)),
+            };
+            let Some(child) = child else { return Ok((None, &[])) };
+            node = child;
+            segments = &segments[1..];
+        }
+    }
+
     fn descend(
         &self,
         selector: &'d Selector,
         node: &Node<'d>,
         out: &mut Vec<Node<'d>>,
     ) -> Result<(), Refusal> {
-        if node.is_container() {
-            self.apply(selector, node, out)?;
+        if !node.is_container() {
+            return Ok(());
+        }
+        self.apply(selector, node, out)?;
+        if node.split().is_none() && !has_nested(node.value) {
+            return Ok(());
         }
         self.document.visit(node, |entry| self.descend(selector, &entry, out))
     }
@@ -106,6 +129,11 @@ impl<'d, R: Rows + ?Sized> Selection<'d, R> {
         }
         Ok(())
     }
+}
+
+/// False if the text of an array or object certainly contains no other.
+fn has_nested(text: &[u8]) -> bool {
+    memchr::memchr2(b'[', b'{', &text[1..]).is_some()
 }
 
 fn push<'d>(node: Option<Node<'d>>, out: &mut Vec<Node<'d>>) -> Result<(), Refusal> {

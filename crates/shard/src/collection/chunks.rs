@@ -166,6 +166,10 @@ impl Memory for Chunks<'_> {
         self.ordinary_bytes(block)
     }
 
+    fn count_as_read(&self, more: usize) {
+        self.read_bytes.update(|bytes| bytes + more);
+    }
+
     fn beginning(&self, block: BlockId) -> &[u8] {
         let slab = self.keys.items.slab();
         if !slab.is_long_block(block) {
