@@ -103,7 +103,11 @@ impl Clients {
         let form = Cell::new(None);
         self.end_command(to, now, &|reply_context, _| form.set(Some(reply_context.form)));
         if let Some(connection) = self.table.named(to.token) {
-            connection.pending.prepend(&encode(form.get().expect("the command was the oldest")));
+            let form = form.get().expect("the command was the oldest");
+            connection.pending.prepend(&encode(form));
+            if !form.has_reply() {
+                connection.pending.prepend(b"CLIENT REPLY SKIP\r\n");
+            }
         }
     }
 

@@ -294,7 +294,7 @@ impl NodeCommands {
                 let Some(Decoder::Resp(decoder)) = decoder else { return };
                 let keys = found.slices.iter().flat_map(|slice| Arguments(slice));
                 let removal = decoder.removal_of(cursor, keys);
-                cx.clients.restart(to, cx.now, |form| removal.to_input(form));
+                cx.clients.restart(to, cx.now, |_| removal);
             }
         }
     }

@@ -73,7 +73,6 @@ use invocation::{Invocation, KEY_LENGTH, error, unknown, unknown_subcommand, wro
 use login::{UNAUTHENTICATED, check_unauthenticated};
 use multi_key::KeysLeft;
 pub use raw_command::{RawCommand, RawCommandWord};
-pub use removal::Removal;
 pub use transaction::{Collected, Watched};
 pub use waiting::with_timeout;
 

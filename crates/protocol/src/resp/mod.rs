@@ -36,7 +36,7 @@ pub use clients::{ClientFilter, ClientKind};
 pub use command::{RESP_COMMANDS, RespCommand, RespCommandSpec};
 pub use decode::{
     About, Collected, DISCARDED_BECAUSE, MovingEndpoint, PortRole, RawCommand, RawCommandWord,
-    Removal, RespDecoder, ValueOptions, Watched, dry_run, ends_pause, with_timeout,
+    RespDecoder, ValueOptions, Watched, dry_run, ends_pause, with_timeout,
 };
 pub use encode::{
     OUT_OF_MEMORY, UNLOGGED, WRONG_PASSWORD, encode, encode_admin, encode_data, encode_list_of,

@@ -7,7 +7,7 @@ use super::invocation::{Invocation, KEY_LENGTH};
 use super::node::read_scan;
 use super::{Decoded, RespDecoder, is_key};
 use crate::resp::{RespCommand, RespQuery};
-use crate::{ImmediateReply, ReplyForm, Step};
+use crate::{ImmediateReply, Step};
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::users::KeyUse;
@@ -20,38 +20,18 @@ pub(super) fn found_keys(mut arguments: Arguments<'_>) -> Option<Arguments<'_>> 
     (arguments.nth(1)? == FOUND).then_some(arguments)
 }
 
-/// The second step of an RM.
-#[derive(Debug)]
-pub struct Removal {
-    words: usize,
-    encoded: Vec<u8>,
-}
-
-impl Removal {
-    /// Encodes it as a command of the client that has sent the first step with this `form`.
-    pub fn to_input(&self, form: ReplyForm) -> Vec<u8> {
-        let has_reply = matches!(form, ReplyForm::Resp(form) if form.has_reply());
-        let mut input = Vec::from(if has_reply { "" } else { "CLIENT REPLY SKIP\r\n" });
-        DataWriter(&mut input).list(self.words);
-        input.extend_from_slice(&self.encoded);
-        input
-    }
-}
-
 impl RespDecoder {
     /// The second step for the `keys` that a scan has found before the `cursor`, as far as the client may write them.
-    pub fn removal_of<'k>(&self, cursor: u64, keys: impl Iterator<Item = &'k [u8]>) -> Removal {
+    pub fn removal_of<'k>(&self, cursor: u64, keys: impl Iterator<Item = &'k [u8]>) -> Vec<u8> {
         let rights = self.limited_rights();
-        let keys =
-            keys.filter(|key| rights.is_none_or(|it| it.check_key(key, KeyUse::Write).is_ok()));
-        let mut removal = Removal { words: 0, encoded: Vec::new() };
-        let mut push = |word: &[u8]| {
-            removal.words += 1;
-            Arguments::push(&mut removal.encoded, word);
-        };
-        [b"RM", cursor.to_string().as_bytes(), FOUND].into_iter().for_each(&mut push);
-        keys.for_each(push);
-        removal
+        let may_write = |key| rights.is_none_or(|it| it.check_key(key, KeyUse::Write).is_ok());
+        let keys = Vec::from_iter(keys.filter(|key| may_write(*key)));
+        let cursor = cursor.to_string();
+        let words = [&[b"RM", cursor.as_bytes(), FOUND], &keys[..]].concat();
+        let mut input = Vec::new();
+        DataWriter(&mut input).list(words.len());
+        words.into_iter().for_each(|word| Arguments::push(&mut input, word));
+        input
     }
 
     pub(super) fn remove<'b>(&mut self, call: Invocation<'b, '_>, input: &'b [u8]) -> Decoded<'b> {

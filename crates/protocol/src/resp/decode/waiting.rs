@@ -77,8 +77,7 @@ pub fn with_timeout(form: ReplyForm, arguments: Arguments<'_>, millis: u64) -> V
         _ => words.push(seconds.as_bytes()),
     }
     words.insert(0, command.spec().command.name.as_bytes());
-    let silence = if form.has_reply() { "" } else { "CLIENT REPLY SKIP\r\n" };
-    let mut encoded = format!("{silence}*{}\r\n", words.len()).into_bytes();
+    let mut encoded = format!("*{}\r\n", words.len()).into_bytes();
     words.into_iter().for_each(|word| Arguments::push(&mut encoded, word));
     encoded
 }
