@@ -185,6 +185,7 @@ fn a_replica_asks_for_a_store_and_a_cluster_for_all_its_primaries() {
     let (code, whole) = assess(&[&url(&a), &url(&b)]);
     assert!(code == 0 && whole["keys"] == 2, "{whole}");
     assert_eq!(whole["set_up"]["name"], "sharded store");
+    assert!(whole["set_up"]["command"].to_string().contains("init sharded-store"), "{whole}");
     converse(&a, &[("CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru", "+OK")]);
     let cache = assess(&[&url(&a), &url(&b)]).1;
     assert_eq!(cache["set_up"]["name"], "cache");

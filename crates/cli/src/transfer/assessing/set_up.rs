@@ -42,16 +42,14 @@ pub(super) fn choose(surveys: &[&Survey], data: Option<Data>, report: &mut Repor
     let init = match name {
         "single" => "--from redis.conf",
         "cache" => "cache HOST...",
-        _ => "store HOST...",
+        "store" => "store HOST...",
+        _ => "sharded-store HOST...",
     };
     let flag = memory_bytes.map(|it| format!(" --memory {}", Size(it))).unwrap_or_default();
     let command = format!("ringlane init {init}{flag}");
     report.set_up = Some(SetUp { name, nodes, reason, memory_bytes, command });
     if name == "store" && evicts {
         let text = "Redis evicts keys, but a store refuses writes when it is full: set `eviction`";
-        report.differs(Topic::SetUp, name, text);
-    } else if name == "sharded store" {
-        let text = "remove `pinned-databases` from the files that `ringlane init store` writes";
         report.differs(Topic::SetUp, name, text);
     }
     if let Some((data, memory_bytes)) = data.zip(memory_bytes) {
