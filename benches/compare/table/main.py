@@ -76,7 +76,7 @@ def knows(peer: Server, words: tuple[str, ...]) -> bool:
 
 
 def takes_part(peer: Server, row: Row) -> bool:
-    needs_valkey = row.layout in (Layout.CLUSTER, Layout.SYNCED)
+    needs_valkey = row.layout.is_cluster or row.layout is Layout.SYNCED
     if row.layout is Layout.ROUTED or (needs_valkey and peer.kind is Kind.OTHER):
         return False
     if isinstance(row.load, LongCommand):

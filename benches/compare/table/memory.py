@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from itertools import islice
+from itertools import islice, takewhile
 from pathlib import Path
 
 from rows import Layout
@@ -31,6 +31,8 @@ SIZES = (8, 16, 100)
 BATCH = 100
 KEYS_MAX = 500_000
 SETTLE_SECONDS = 4
+MEGABYTES = 32
+ITEMS = 500_000
 
 # The words of the element with this index and text.
 Words = Callable[[int, str], list[str]]
@@ -131,34 +133,49 @@ def bytes_per_key(server: Server, cell: Cell, megabytes: int) -> float:
         return (after - before) / keys
 
 
+def bytes_per_item(server: Server) -> float:
+    """For keys of 20 bytes and values of 32 with a TTL, in memcached's protocol."""
+    with started(server, Layout.SHARED, len(CPUS)) as running:
+        time.sleep(SETTLE_SECONDS)
+        before = resident_bytes(running.pids[0])
+        with socket.create_connection((HOST, running.port), timeout=60) as client:
+            client.sendall(b"".join(b"set %020d 0 3600 32 noreply\r\n%032d\r\n" % (it, it) for it in range(ITEMS)))
+            client.sendall(b"stats\r\n")
+            stats = takewhile(lambda line: line != b"END\r\n", client.makefile("rb"))
+            if b"STAT curr_items %d\r\n" % ITEMS not in list(stats):
+                raise Failure(f"{server.name} has not stored all items")
+        time.sleep(SETTLE_SECONDS)
+        return (resident_bytes(running.pids[0]) - before) / ITEMS
+
+
+def measure(ours: Server, types: list[str], megabytes: int = MEGABYTES) -> Iterator[tuple[Cell, float, float]]:
+    """Each cell of these types, with our bytes per key and Valkey's."""
+    cells = [Cell(name, count, size) for name in types for count in TYPES[name].counts for size in TYPES[name].sizes]
+
+    def both(cell: Cell) -> tuple[Cell, float, float]:
+        return cell, bytes_per_key(ours, cell, megabytes), bytes_per_key(VALKEY, cell, megabytes)
+
+    # The cells mostly wait.
+    with ThreadPoolExecutor(max_workers=12) as pool:
+        yield from pool.map(both, cells)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--ringlane", required=True, help="the command, with any flags")
     parser.add_argument("--only", default=",".join(TYPES), help="the types, separated by commas")
-    parser.add_argument("--megabytes", type=int, default=32, help="the data of a cell")
+    parser.add_argument("--megabytes", type=int, default=MEGABYTES, help="the data of a cell")
     options = parser.parse_args()
     ours = Server("ringlane", Kind.RINGLANE, options.ringlane)
-    cells = [
-        Cell(name, count, size)
-        for name in options.only.split(",")
-        for count in TYPES[name].counts
-        for size in TYPES[name].sizes
-    ]
-
-    def measure(cell: Cell) -> list[float]:
-        return [bytes_per_key(server, cell, options.megabytes) for server in (ours, VALKEY)]
-
     print("| Type | Elements | Bytes each | Ringlane, bytes per key | Valkey | Ratio |")
     print("| --- " * 6 + "|")
     ratios = []
-    # The cells mostly wait.
-    with ThreadPoolExecutor(max_workers=12) as pool:
-        for cell, (own, peer) in zip(cells, pool.map(measure, cells), strict=True):
-            ratios.append(own / peer)
-            shown = f"{cell.count:,} | {cell.size} | {own:,.0f} | {peer:,.0f} | {own / peer:.2f}"
-            print(f"| {cell.type_name} | {shown} |", flush=True)
+    for cell, own, peer in measure(ours, options.only.split(","), options.megabytes):
+        ratios.append(own / peer)
+        shown = f"{cell.count:,} | {cell.size} | {own:,.0f} | {peer:,.0f} | {own / peer:.2f}"
+        print(f"| {cell.type_name} | {shown} |", flush=True)
     above = sum(ratio > 1 for ratio in ratios)
     print(f"\nGeometric mean: {statistics.geometric_mean(ratios):.2f}. Cells above 1: {above}.")
 

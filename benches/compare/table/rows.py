@@ -9,8 +9,13 @@ class Layout(Enum):
     PINNED = auto()  # The same, but each core of Ringlane keeps a thread of its own.
     SYNCED = auto()  # Like SHARED, with a log that is synced before each reply.
     ONE_CPU = auto()  # All of its threads are on the first CPU, and the generator on the last.
-    CLUSTER = auto()  # Three processes with a copy each. They share all CPUs with the generator.
+    STORE = auto()  # Three processes with a copy each, led by the first. They share all CPUs with the generator.
+    SHARDED_STORE = auto()  # The same, but each process of Ringlane leads a part of the keys.
     ROUTED = auto()  # A port for each core. Server and generator have half of the CPUs each.
+
+    @property
+    def is_cluster(self) -> bool:
+        return self in (Layout.STORE, Layout.SHARDED_STORE)
 
 
 @dataclass(frozen=True)
@@ -140,6 +145,13 @@ ACROSS_THREADS = {
     "MULTI with a TTL": (f"MULTI ; INCR {KEY} ; EXPIRE {KEY} 60 ; EXEC", "", 1.5),
     "web application": (WEB_APPLICATION, STRINGS, 1.5),
 }
+REPLICATED = {
+    "SET": STRINGS,
+    "GET": f"GET {KEY}",
+    "INCR": "INCR counter:__rand_int__",
+    "LPUSH": "LPUSH list:__rand_int__ __data__",
+    "HSET": "HSET hash:__rand_int__ field __data__",
+}
 # One load for each family of commands, with its fill. Each uses 1,000 keys or elements.
 FAMILIES = {
     "APPEND": ("APPEND text:__rand_int__ __data__", ""),
@@ -241,10 +253,9 @@ ROWS = [
     ),
     *(
         row
-        for name in ("INCR", "LPUSH", "HSET")
-        for row in command_rows(
-            f"cluster {name}", COMMANDS[name], (1.2, 1.2), layout=Layout.CLUSTER
-        )
+        for prefix, layout in (("store", Layout.STORE), ("sharded store", Layout.SHARDED_STORE))
+        for name, words in REPLICATED.items()
+        for row in command_rows(f"{prefix} {name}", tuple(words.split()), (1.2, 1.2), 100_000, layout)
     ),
     Row("routed, saturated", GetSet(64, 64), Target(cpu=1.0, rate=1.0), Layout.ROUTED),
 ]

@@ -18,6 +18,8 @@ from rows import Layout
 HOST = "127.0.0.1"
 CPUS = sorted(os.sched_getaffinity(0))
 START_SECONDS = 20
+# Groups follow the ring when its members have been the same for 10 s.
+REGROUPING_SECONDS = 12
 
 
 class Failure(Exception):
@@ -105,12 +107,16 @@ def ringlane_commands(server: Server, layout: Layout, cores: int, ports: range) 
         command += " --consolidate off"
     if layout is Layout.ROUTED:
         command += f" --shard-ports {ports[6]}"
-    if layout is not Layout.CLUSTER:
+    if not layout.is_cluster:
         return [f"{command} --port {ports[0]}"]
     links = [f"{HOST}:{port}" for port in ports[3:6]]
     command += f" --replicas 3 --write-quorum 2 --read-quorum 2 --join {','.join(links)}"
+    command += " --memory 1GiB --eviction none"
+    if layout is Layout.STORE:
+        command += " --pinned-databases all"
     return [
         f"{command} --port {ports[node]} --node-id n{node} --cluster-listen {link}"
+        f" --admin {HOST}:{ports[6 + node]}"
         for node, link in enumerate(links)
     ]
 
@@ -118,7 +124,7 @@ def ringlane_commands(server: Server, layout: Layout, cores: int, ports: range) 
 def peer_commands(server: Server, layout: Layout, threads: int, ports: range) -> list[str]:
     command = server.command.replace("{threads}", str(threads))
     first, *others = (command.replace("{port}", str(port)) for port in ports[:3])
-    if layout is not Layout.CLUSTER:
+    if not layout.is_cluster:
         return [first]
     replicas = [f"{other} --replicaof {HOST} {ports[0]}" for other in others]
     return [f"{first} --repl-diskless-sync-delay 0", *replicas]
@@ -141,10 +147,21 @@ def replicates(server: Server, ports: range) -> bool:
     return ask(ports[0], encode("WAIT", "2", "50")) == ":2"
 
 
+def settle(server: Server, layout: Layout, ports: range) -> None:
+    """Gives a new cluster of Ringlane the leaders of its layout."""
+    if layout is Layout.SHARDED_STORE:
+        time.sleep(REGROUPING_SECONDS)
+        return
+    words = [shlex.split(server.command)[0], "cluster", "promote", "n0", "--yes", "--admin", f"{HOST}:{ports[6]}"]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=60, check=False)
+    if done.returncode != 0:
+        raise Failure(f"the first node did not become the leader: {done.stderr[-300:]}")
+
+
 @contextmanager
 def started(server: Server, layout: Layout, cores: int) -> Iterator[Running]:
-    # Three ports for clients, three for links, and one for each core.
-    ports = free_ports(6 + cores)
+    # Three ports for clients, three for links, and one for each core or admin port.
+    ports = free_ports(6 + max(3, cores))
     commands = ringlane_commands if server.kind is Kind.RINGLANE else peer_commands
     taskset = ["taskset", "-c", listed(placement(layout)[0])]
     with ExitStack() as stack:
@@ -170,6 +187,8 @@ def started(server: Server, layout: Layout, cores: int) -> Iterator[Running]:
             stack.callback(process.kill)
             processes.append(process)
             wait_until(lambda: listens(ports[len(processes) - 1]))
-        if layout is Layout.CLUSTER:
+        if layout.is_cluster:
             wait_until(lambda: replicates(server, ports))
+        if layout.is_cluster and server.kind is Kind.RINGLANE:
+            settle(server, layout, ports)
         yield Running(ports[0], [process.pid for process in processes])

@@ -14,7 +14,7 @@
 //! complete item or names the version that it applies to. A rename does neither for its target, so the
 //! [`RenameGate`] keeps it out of that part of the log.
 //!
-//! Rejected alternatives: a file per core needs a sync per file (`benches/journal.py --files`), and
+//! Rejected alternatives: a file per core needs a sync per file, and
 //! after a crash a search through all files for cut points that tear no transaction. A command log
 //! is not deterministic: a command's effect depends on the time, on random choices and on
 //! evictions.

@@ -224,18 +224,15 @@ mod tests {
     }
 
     #[test]
-    fn the_tables_of_this_repository_are_read() {
-        for table in ["rows", "own-rows", "redis-rows", "lock-rows"] {
-            let path = format!("{}/../benches/compare/{table}", env!("CARGO_MANIFEST_DIR"));
-            let text = std::fs::read_to_string(&path).expect(&path);
-            let mut rows = 0;
-            for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-                let line = Row::try_parse_from(words(line).unwrap()).expect(line);
-                assert!(crate::run::workload(&line.workload).is_ok(), "{}", line.name);
-                rows += 1;
-            }
-            assert!(rows >= 3, "{table}");
+    fn the_table_of_this_repository_is_read() {
+        let text = include_str!("../../../benches/compare/rows");
+        let mut rows = 0;
+        for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            let line = Row::try_parse_from(words(line).unwrap()).expect(line);
+            assert!(crate::run::workload(&line.workload).is_ok(), "{}", line.name);
+            rows += 1;
         }
+        assert!(rows >= 3);
     }
 
     #[test]

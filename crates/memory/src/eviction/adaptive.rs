@@ -20,7 +20,7 @@
 //!
 //! The policy needs only three bits of each item's access time, and a read changes nothing else.
 //! The policy learns from one read in sixteen, and from a random item at one eviction in four; this
-//! sampling changes no hit ratio by more than a few tenths of a point. `docs/performance.md`
+//! sampling changes no hit ratio by more than a few tenths of a point. `docs/reference/memory.md`
 //! compares hit ratios and instruction counts with other policies, and hit ratios with GDSF where
 //! sizes differ.
 //!

@@ -1,7 +1,7 @@
 //! Compares all eviction policies on the same traces and checks the strengths of each.
 //!
 //! Each request is a read, followed by a store on a miss. Hit ratios cover the second half of a
-//! trace. They are identical on every machine and are listed in `docs/performance.md`.
+//! trace. They are identical on every machine and are listed in `docs/reference/memory.md`.
 
 use super::table::assert_documented;
 use super::trace::Zipf;

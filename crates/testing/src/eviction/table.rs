@@ -1,6 +1,6 @@
-//! Checks measured hit ratios against the numbers in `docs/performance.md`.
+//! Checks measured hit ratios against the numbers in `docs/reference/memory.md`.
 
-const PAGE: &str = include_str!("../../../../docs/performance.md");
+const PAGE: &str = include_str!("../../../../docs/reference/memory.md");
 /// Allowed deviation in percentage points. Each change of the item layout shifts the hit ratios
 /// slightly.
 const TOLERANCE: f64 = 1.0;
@@ -13,6 +13,6 @@ pub(super) fn assert_documented(label: &str, ratios: &[f64]) {
     let near = |(documented, ratio): (&f64, &f64)| (documented - ratio).abs() < TOLERANCE;
     assert!(
         documented.len() == ratios.len() && documented.iter().zip(ratios).all(near),
-        "docs/performance.md has {documented:?} for {label}, not {ratios:.2?}"
+        "docs/reference/memory.md has {documented:?} for {label}, not {ratios:.2?}"
     );
 }
