@@ -12,6 +12,7 @@ mod messages;
 mod migration;
 mod promises;
 mod provisional;
+mod renames;
 mod size;
 mod uncommitted;
 

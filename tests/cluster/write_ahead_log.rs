@@ -67,6 +67,35 @@ fn a_cluster_that_loses_its_power_has_all_acknowledged_writes_deletions_and_flus
 }
 
 #[test]
+fn values_that_are_renamed_during_the_snapshots_of_all_nodes_outlast_a_power_cut() {
+    let (mut cluster, disks) = cluster("renames", "always");
+    let client = &mut cluster.nodes[0].client();
+    let elements = vec!["e".repeat(1000); 100].join(" ");
+    for tag in 0..20 {
+        assert_eq!(say(client, &[&format!("RPUSH {{{tag}}}0 {elements}")]), [":100"]);
+    }
+    let savers = Vec::from_iter(cluster.nodes.iter().map(|node| {
+        let mut client = node.client();
+        std::thread::spawn(move || say(&mut client, &["SAVE"]))
+    }));
+    let mut round = 0;
+    while round == 0 || !savers.iter().all(|it| it.is_finished()) {
+        for tag in 0..20 {
+            let rename = format!("RENAME {{{tag}}}{round} {{{tag}}}{}", round + 1);
+            assert_eq!(say(client, &[&rename]), ["+OK"]);
+        }
+        round += 1;
+    }
+    savers.into_iter().for_each(|it| assert_eq!(it.join().unwrap(), ["+OK"]));
+    cut_power(&mut cluster, &disks);
+    for node in cluster.up() {
+        for read in (0..20).map(|tag| format!("LLEN {{{tag}}}{round}")) {
+            wait_for(&read, || say(&mut node.client(), &["READONLY", &read]) == [":100"]);
+        }
+    }
+}
+
+#[test]
 fn the_log_has_long_scripts_whole_and_nothing_of_their_trials() {
     let (mut cluster, disks) = cluster("scripts", "always");
     // It makes up keys, so each call is tried and undone before it counts.

@@ -556,8 +556,7 @@ impl SharedNode {
         *self.members.lock().expect("a panic ends the process") = Some(Arc::new(view));
         if is_finalized {
             self.has_older_nodes.store(false, Ordering::Release);
-            let store = self.replication.as_ref().filter(|_| self.config.mode().leads_all_keys());
-            store.into_iter().for_each(|log| log.allow_renames());
+            self.replication.iter().for_each(|log| log.allow_renames());
         }
     }
 

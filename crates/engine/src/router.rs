@@ -168,6 +168,7 @@ impl Router {
             member_seed: self.member_seed,
             core_count: self.config.core_count,
             pinned: Some(self.pinned),
+            is_in_group: false,
             orders_events: self.orders_events,
         }
     }

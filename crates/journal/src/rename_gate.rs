@@ -74,7 +74,7 @@ impl RenameGate {
 
     /// Admits a rename. The caller keeps the guard until it has handed over the record.
     pub fn enter(&self, value_bytes: usize) -> Option<RenameGuard> {
-        // Counting comes first, so that whoever closes the gate meanwhile finds it not clear.
+        // Counting comes first, so that a thread which closes the gate meanwhile finds it not clear.
         let guard = self.entered.raise();
         self.admits(value_bytes).then_some(guard)
     }

@@ -87,11 +87,6 @@ impl Pins {
         self.pins.get(&item).map_or(0, |pin| pin.count)
     }
 
-    /// Whether `item` has exactly one pin.
-    pub fn is_pinned_once(&self, item: ItemRef) -> bool {
-        self.pins.get(&item).is_some_and(|pin| pin.count == 1)
-    }
-
     /// Exempts a newly pinned item from the share of values that are being sent.
     pub fn exempt(&mut self, item: ItemRef) {
         if let Some(pin) = self.pins.get_mut(&item).filter(|pin| pin.count == 1) {

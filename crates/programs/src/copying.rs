@@ -1,7 +1,7 @@
 //! Stores a value of any type and size under a key: another key's value (RENAME, RENAMENX, COPY,
 //! MOVE), or a dump (RESTORE, unless one request can store it).
 //!
-//! A long value that moves within a standalone shard only gets another key, if the shard agrees. Otherwise
+//! A long value that moves within a shard only gets another key, if the shard agrees. Otherwise
 //! a string or a small collection is read and stored in one request each. A large collection is
 //! stored in pieces: of its blocks on a standalone node, and of its elements in a cluster, after the
 //! target's old value has been deleted. A dump is validated first, so
@@ -269,12 +269,14 @@ impl Copying {
         }
     }
 
-    /// Whether the source and the target are in one standalone shard.
+    /// Whether the source and the target are in one shard that can rename a value in place.
     fn is_within_shard(&self, context: &ProgramContext) -> bool {
         let (Some(source), (bytes, Some(database))) = (&self.source, &self.target) else {
             return false;
         };
-        context.share_shard(source.get(), Key { database: *database, bytes })
+        // A follower can get a flush of the source's database early, from the log of another group.
+        context.is_in_group && source.database == *database
+            || context.share_shard(source.get(), Key { database: *database, bytes })
     }
 
     /// Whether they are in one shard on every node, however many cores it has.
@@ -282,7 +284,7 @@ impl Copying {
         let (Some(source), Some(database), Some(pinned)) =
             (&self.source, self.target.1, context.pinned)
         else {
-            return false;
+            return context.is_in_group;
         };
         let target = Key { database, bytes: &self.target.0 };
         hash_tag(source.get().placed_as(pinned)) == hash_tag(target.placed_as(pinned))
@@ -545,7 +547,7 @@ impl Program for Copying {
         self.has_default_ttl = context.default_ttl.is_some();
         if stage == CopyStage::ReadString {
             self.announces = self.moves && context.orders_events;
-            self.may_stay &= context.pinned.is_some();
+            self.may_stay &= context.pinned.is_some() || context.is_in_group;
         }
         self.write_argument();
         if matches!(stage, CopyStage::PrepareRename { .. }) && !self.has_one_tag(context) {

@@ -62,7 +62,7 @@ impl Shard {
     /// back while a checkpoint may undo some.
     pub fn take_journal_records(&mut self, take: impl FnOnce(&mut Vec<u8>, u64)) {
         self.observers.hand_over_records(
-            !self.checkpoints.are_none(),
+            self.checkpoints.holds_records(),
             &mut self.items,
             &self.versions,
             take,
@@ -141,7 +141,7 @@ impl Shard {
     pub fn checkpoint(&mut self, key: &[u8], hash: KeyHash, now: Instant) {
         self.finish_backlog(key, hash, now);
         if let Some(head) = self.collection_of(&naming((key, hash)), now) {
-            self.checkpoints.add_checkpoint(key, hash, head, &mut keyspace!(self));
+            self.checkpoints.add_checkpoint(hash, head, &mut keyspace!(self));
         }
     }
 

@@ -124,7 +124,8 @@ impl Shard {
         let version = match state {
             KeyState::Item(item, _) => item.version,
             KeyState::Amended(delta) => delta.after,
-            KeyState::Gone(_) | KeyState::Renamed(_) => return false,
+            KeyState::Renamed(rename) => rename.after,
+            KeyState::Gone(_) => return false,
         };
         // A coordinator, whose shard follows no log, can also restore an earlier version.
         self.items.wheel().is_held()
@@ -242,6 +243,9 @@ impl Shard {
             {
                 self.observers.resume_feed(feed);
                 self.observers.resolve_changes(&self.items, &self.versions);
+                if let KeyState::Renamed(rename) = state {
+                    self.observers.record_renamed_away(rename.source, &self.items);
+                }
                 // Such a removal is an eviction, which only its own node reports.
                 let is_eviction = matches!(state, KeyState::Gone(None));
                 if !is_eviction && !matches!(state, KeyState::Item(it, _) if it.marks == CONDITION)

@@ -228,7 +228,7 @@ impl Undo {
     ) -> bool {
         let entry = self.entries.get_mut(&hash.to_bits());
         let Some(entry) = entry.filter(|entry| entry.is_old(item)) else { return false };
-        if !items.pins().is_pinned_once(item) || entry.ranges.len() == RANGES_MAX {
+        if items.pins().count(item) != 1 || entry.ranges.len() == RANGES_MAX {
             return false;
         }
         let mut start = 0;

@@ -91,6 +91,8 @@ pub struct ProgramContext {
     pub core_count: u32,
     /// The databases that are kept whole on one core; `None` in a cluster.
     pub pinned: Option<Databases>,
+    /// Whether the keys are those of one hash tag, at the leader of their group in a sharded store.
+    pub is_in_group: bool,
     /// Whether subscribers get keyspace notifications in the order of the program's requests.
     pub orders_events: bool,
 }

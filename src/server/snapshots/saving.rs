@@ -59,7 +59,7 @@ fn keep_renames_out(gate: &RenameGate, node: &Node) -> Result<RenameGuard, Unsav
         node.wake_all();
         std::thread::sleep(HANDOVER_WAIT);
     }
-    if let Some(log) = node.running_log().filter(|_| node.config.mode().leads_all_keys()) {
+    if let Some(log) = node.running_log() {
         receive(&log.request_checkpoint(&node.host), node)?;
     }
     Ok(guard)
@@ -179,10 +179,9 @@ impl SnapshotWriter {
         start: &mut SaveStart,
         mut holds: Holds<'_>,
     ) -> Result<Vec<CoreFile>, Unsaved> {
-        // No log completes the transactions that a rolling snapshot would hold in part.
+        // A rolling snapshot could hold a transaction in part, and lack the source of a logged rename.
         let has_groups = node.running_log().is_some() && !node.config.mode().leads_all_keys();
-        let order =
-            if has_groups && node.journal.is_none() { Order::SaveMoment } else { Order::Save };
+        let order = if has_groups { Order::SaveMoment } else { Order::Save };
         let mut collection = Collection::begin(node, &self.orders, order);
         let mut due = Instant::now();
         while !collection.is_complete() {

@@ -8,6 +8,7 @@ use crate::local_replica::unconfirmed_writes::Held;
 use crate::state::undo::UndoRecord;
 use ringlane_cluster_types::record::{Record, RecordBuf};
 use ringlane_programs::Executor;
+use ringlane_types::call::KeyCommand;
 use ringlane_types::data::EncodedResp;
 use ringlane_types::key::Key;
 use ringlane_types::limit_errors::{LONG_REPLY, LONG_VALUE, allows_long_reply};
@@ -214,7 +215,9 @@ impl StepRunner<'_> {
             if self.replica.lacks_replica_memory(request, tolerated, self.topology, turn.now) {
                 return Err(Refusal::NoMemory);
             }
-            if state.prior.is_none() {
+            // The store keeps a value that it renames in place, without a copy.
+            let is_renamed = matches!(request.operation, Command::Call(call) if call.function == KeyCommand::RenameFrom);
+            if state.prior.is_none() && !is_renamed {
                 state.undo = work.needs_undo.then(|| UndoRecord::keep(key, turn.store, turn.now));
                 let held = self.replica.attempts().disclose(key, turn.store, turn.now);
                 let prior = RecordBuf::copied(&held.unwrap_or(Record::deleted(Version::NONE)));
@@ -234,6 +237,9 @@ impl StepRunner<'_> {
             let bytes_max = self.settings.transaction_bytes_max;
             draft.limit(bytes_max, bytes_max / FRESH_PART);
             state.is_written |= turn.held_version(key) == work.version;
+            if state.is_written {
+                state.prior.get_or_insert_default();
+            }
         } else {
             // Writes keep the usual limit, since replicas repeat them under it.
             if matches!(request.operation, Command::Call(call) if allows_long_reply(call.function))

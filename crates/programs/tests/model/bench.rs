@@ -84,6 +84,7 @@ impl Bench {
             member_seed: self.member_seed,
             core_count,
             pinned: None,
+            is_in_group: false,
             orders_events: false,
         };
         let (staging, mut has_changed) = (call.staging(), false);

@@ -110,7 +110,7 @@ impl Shard {
         if !self.versions.has_tombstones() {
             self.save_for_undo(&mut log, request, now);
         } else if let Some(head) = self.collection_of(request, now) {
-            checkpoints.add_checkpoint(request.key, request.hash, head, &mut keyspace!(self));
+            checkpoints.add_checkpoint(request.hash, head, &mut keyspace!(self));
         }
         let other = match self.execute(request, now) {
             Response::Data(_) => None,

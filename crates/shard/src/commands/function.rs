@@ -81,9 +81,7 @@ impl Shard {
         match call.function {
             KeyCommand::CopyOut => return self.copy_out(request, call, now),
             KeyCommand::CopyIn => return self.copy_in(request, call, now),
-            KeyCommand::PrepareRename | KeyCommand::RenameFrom | KeyCommand::RenameTo
-                if !self.versions.has_tombstones() =>
-            {
+            KeyCommand::PrepareRename | KeyCommand::RenameFrom | KeyCommand::RenameTo => {
                 return self.call_rename(request, call, now);
             }
             KeyCommand::Dump if self.has_collection(request, now) => {

@@ -3,7 +3,8 @@
 //! The value of such an item is in other chunks than its key, so only the key is rewritten. The item
 //! keeps its undo data. A transaction takes three steps, because
 //! a request names one key: `PrepareRename` makes space for the new key, `RenameFrom` removes the item
-//! from the old one, and `RenameTo` links it again. In between, the transaction's undo log holds it.
+//! from the old one, and `RenameTo` links it again. In between, the transaction's undo log holds it, or
+//! in a sharded store its checkpoints.
 //!
 //! A shard declines if it has to record the value under its new key, and the caller then copies the
 //! value in pieces. The journal needs no value if the node's [gate](ringlane_journal::RenameGate) admits the rename.
@@ -70,6 +71,7 @@ impl Shard {
         key_bytes: usize,
         now: Instant,
     ) -> Option<(Head, usize)> {
+        self.finish_backlog(request.key, request.hash, now);
         let Self { observers, items, .. } = self;
         let records_values = observers.is_saving_rolling()
             || observers.dirty.is_some()
@@ -79,12 +81,15 @@ impl Shard {
         let (_, head) = self.find_settled(request, now).ok()?;
         let shape = head.shape(self.items.memory());
         let own_pins = u32::from(self.undo.pinned_by(request.hash, head.item).is_some())
+            + u32::from(self.checkpoints.contains(head.item))
             + u32::from(self.observers.is_pinned_for_save(head.item));
         let is_shared = self.items.is_pinned(head.item)
             && (own_pins == 0 || self.items.pins().count(head.item) > own_pins);
         let widest = Shape { key_bytes, extensions: shape.extensions | EXTENDED, ..shape };
         let is_logged = self.observers.logs_renamed_value(head.value_bytes(self.items.memory()));
-        (shape.chained && !is_shared && !is_logged).then_some((head, widest.chunk_bytes()))
+        let has_token = self.versions.token_of(&head, &self.items).is_some();
+        (shape.chained && !is_shared && !is_logged && !has_token)
+            .then_some((head, widest.chunk_bytes()))
     }
 
     fn prepare_rename(
@@ -117,6 +122,9 @@ impl Shard {
         }
         match self.undo.pinned_by(hash, head.item) {
             Some(owner) => self.undo.relocate(owner, to, keys, relocate),
+            None if self.checkpoints.contains(head.item) => {
+                self.checkpoints.relocate(head.item, to, keys, relocate);
+            }
             None => relocate(keys),
         }
         if is_saved {
@@ -134,10 +142,15 @@ impl Shard {
     ) -> Option<i64> {
         let (head, bytes) = self.find_renamable(request, key_bytes, now)?;
         (bytes <= self.items.slab().chunk_bytes_of(head.item)).then_some(())?;
-        self.undo.hold_for_rename(request.hash, &head, &mut self.items)?;
-        self.allocator.use_item(&head, now, &mut self.items);
-        self.items.remove(&head, RemovalReason::Removed, &mut self.observers);
         self.observers.journal_later();
+        if self.versions.has_tombstones() {
+            self.checkpoints.hold_for_rename(request.hash, head, &mut keyspace!(self));
+        } else {
+            self.undo.hold_for_rename(request.hash, &head, &mut self.items)?;
+        }
+        self.allocator.use_item(&head, now, &mut self.items);
+        let found = self.items.find_any(request.key, request.hash);
+        keyspace!(self).remove_or_bury(request, found, now);
         Some(request.hash.to_bits() as i64)
     }
 
@@ -148,7 +161,8 @@ impl Shard {
         source: KeyHash,
         now: Instant,
     ) -> Response<'static> {
-        let Some((item, deadline)) = self.undo.take_renamed(source) else {
+        let leaving = self.undo.take_renamed(source).or_else(|| self.checkpoints.take_renamed());
+        let Some((item, deadline)) = leaving else {
             return Response::OutOfMemory;
         };
         let old = Head::read(self.items.memory(), item);
@@ -201,15 +215,16 @@ impl Shard {
         self.items.write_deadline(item, deadline, now);
         let is_linked = self.allocator.revive(request, item, now, &mut keyspace!(self));
         self.items.unpin(item, &mut self.observers);
-        if is_linked {
-            self.observers.record_renamed(item);
+        if !is_linked {
+            return false;
         }
-        if is_linked && value_type == ValueType::Hash {
+        self.observers.record_renamed(item);
+        if value_type == ValueType::Hash {
             self.expiry.record(request.hash, now);
         }
-        if is_linked && value_type != ValueType::String {
+        if value_type != ValueType::String {
             self.collections.record_filled(request);
         }
-        is_linked
+        true
     }
 }

@@ -438,6 +438,14 @@ impl Observers {
         }
     }
 
+    /// Records that another replica has given the value of `key` to another key.
+    pub(crate) fn record_renamed_away(&mut self, key: Key<'_>, items: &Items) {
+        if let Some(feed) = &mut self.feed {
+            let becomes = Becomes::Known(Some(KeyEvent::Deleted));
+            feed.record(key.bytes, items.hash_key(key), Cause::Replica, becomes);
+        }
+    }
+
     /// Records that a replica drops a record. Clients are not notified.
     pub(crate) fn record_dropped(
         &mut self,

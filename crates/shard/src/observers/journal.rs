@@ -13,6 +13,7 @@
 //! Rejected alternative: reading the change feed itself. The feed reports a key's state at the end
 //! of the turn, which does not reveal what a command did to a collection.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::Observers;
@@ -362,10 +363,10 @@ impl Observers {
         self.journal.as_ref().map_or(0, |journal| journal.records.len())
     }
 
-    /// Removes the records after the first `bytes` whose key `is_undone`.
+    /// Removes the records after the first `bytes` that concern the keys which are `undone`, or their renamed values.
     pub(crate) fn unjournal(
         &mut self,
-        is_undone: impl Fn(Key<'_>) -> bool,
+        undone: &BTreeSet<Key<'_>>,
         bytes: usize,
         items: &mut Items,
         versions: &Versions,
@@ -373,8 +374,14 @@ impl Observers {
         self.journal_last_change(items, versions);
         let Some(journal) = &mut self.journal else { return };
         let later = journal.records.split_off(bytes);
+        let mut undone = undone.clone();
         for record in JournalRecords::new(&later).map(|it| it.expect("it was written here")) {
-            if !matches!(record, JournalRecord::Key(key, _) if is_undone(key)) {
+            if let JournalRecord::Key(target, KeyState::Renamed(rename)) = record
+                && undone.contains(&rename.source)
+            {
+                undone.insert(target);
+            }
+            if !matches!(record, JournalRecord::Key(key, _) if undone.contains(&key)) {
                 record.put(&mut journal.records);
             }
         }

@@ -29,7 +29,7 @@ impl Shard {
             if !deadline.is_past(now)
                 && self.repeat_rename(&source, &self.look_up(key), &rename, now)
             {
-                return;
+                return self.record_replayed(key, after);
             }
             self.copy_as_changes(rename.source, now, &mut value);
         }

@@ -83,10 +83,15 @@ enum Halt {
 impl<S: Records, O: Effects> TagKeys<'_, '_, '_, '_, S, O> {
     /// Executes a request and writes its response to the empty `response`. The store only starts a
     /// long search or removal.
-    fn begin(&mut self, request: &Request<'_>, response: &mut Vec<u8>) -> Result<(), Refusal> {
-        let is_on_collection = request.operation.is_on_collection();
-        let reply_limit = if is_on_collection { ReplyLimit::IN_SLICES } else { ReplyLimit::FULL };
-        let request = &request.with_reply_limit(reply_limit);
+    fn begin(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Refusal> {
+        let is_on_collection = asked.request.operation.is_on_collection();
+        let reply_limit = match asked.request.operation {
+            // RENAME reads only a short string, since it may not have to copy a long one.
+            Operation::Get(get) if asked.only_moves => get.reply_limit,
+            _ if is_on_collection => ReplyLimit::IN_SLICES,
+            _ => ReplyLimit::FULL,
+        };
+        let request = &asked.request.with_reply_limit(reply_limit);
         self.runner.execute_in_transaction(
             self.is_trial,
             self.work,
@@ -164,7 +169,7 @@ impl<S: Records, O: Effects> Keyspace for TagKeys<'_, '_, '_, '_, S, O> {
             }
             let recorded = self.turn.store.changes_recorded();
             self.turn.store.count_reads(asked.counts_reads);
-            let begun = self.begin(&asked.request, response);
+            let begun = self.begin(asked, response);
             self.turn.store.count_reads(true);
             begun.map_err(Halt::Refused)?;
             self.turn.store.notify_changes(recorded, asked.event);
@@ -191,6 +196,7 @@ impl StepRunner<'_> {
             member_seed: self.settings.hash_secret.member_seed(),
             core_count: 1,
             pinned: None,
+            is_in_group: self.settings.mode().runs_log(),
             orders_events: false,
         }
     }

@@ -40,6 +40,7 @@ impl Observers {
             journal.pending = pending;
             self.journal_whole();
         }
-        self.add_to_journal(&JournalRecord::Key(rename.source, KeyState::Gone(None)));
+        let tombstone = versions.has_tombstones().then_some(rename.after);
+        self.add_to_journal(&JournalRecord::Key(rename.source, KeyState::Gone(tombstone)));
     }
 }
