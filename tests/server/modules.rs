@@ -122,3 +122,22 @@ fn rm_works_without_a_reply_and_within_the_limit_of_arguments() {
     let words = ["delete", "--match", "*", "--address", &server.address().to_string()];
     assert!(snapshots::run(&words).1.contains("deleted 500 keys"));
 }
+
+#[test]
+fn delete_does_not_go_on_as_the_default_user_after_a_refused_login() {
+    let server = start(&[]);
+    let client = &mut server.connect();
+    assert_replies(
+        client,
+        &[("SET key 1", "+OK"), ("ACL SETUSER app on >right +@all ~app:*", "+OK")],
+    );
+    let login = crate::lifecycle::scratch("delete-login").join("login");
+    std::fs::write(&login, "app:wrong").unwrap();
+    std::fs::set_permissions(&login, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    let address = server.address().to_string();
+    let words =
+        ["delete", "--match", "*", "--address", &address, "--login-file", snapshots::text(&login)];
+    let (code, said) = snapshots::run(&words);
+    assert!(code == Some(1) && said.contains("WRONGPASS"), "{said}");
+    assert_eq!(run(client, "EXISTS key"), ":1");
+}

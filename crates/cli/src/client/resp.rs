@@ -20,7 +20,12 @@ pub(crate) fn open_with(port: Port<'_>, database: u8, patience: Duration) -> io:
     let mut wire = port.connect(patience)?;
     if let Some([user, password]) = port.login()? {
         // A node without users refuses this too. One that wants a login says so at the next command.
-        ask(&mut wire, &[b"AUTH", &user, &password])?;
+        // Any other would let the connection go on with the rights of `default`.
+        if let RedisReply::Error(why) = ask(&mut wire, &[b"AUTH", &user, &password])?
+            && ask(&mut wire, &[b"ACL", b"USERS"])?.list().len() > 1
+        {
+            return Err(io::Error::other(format!("the login was refused: {why}")));
+        }
     }
     if database != 0
         && let RedisReply::Error(why) =
