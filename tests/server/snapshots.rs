@@ -467,3 +467,21 @@ fn a_snapshot_is_in_progress_from_the_reply_to_bgsave_on() {
         server.wait_for("the snapshot", |it| it.connect().info("persistence").contains(&saved));
     }
 }
+
+#[test]
+fn a_flush_makes_space_at_once_on_a_node_that_a_snapshot_has_overfilled() {
+    let directory = scratch("snapshot-flush-full");
+    let flags = ["-m", "16", "--eviction", "none"];
+    let server = start(&directory, &flags);
+    let client = &mut server.connect();
+    let mut keys = 0..;
+    for bytes in [200_000, 20_000, 2000, 200, 10] {
+        let value = "x".repeat(bytes);
+        keys.find(|key| redis(client, &format!("SET f{key} {value}")) != "+OK");
+    }
+    stop(server);
+    let server = start(&directory, &flags);
+    let client = &mut server.connect();
+    client.send(format!("FLUSHALL\r\nSET key {}\r\n", "x".repeat(500)).as_bytes());
+    assert_eq!([client.line(), client.line()], ["+OK"; 2]);
+}

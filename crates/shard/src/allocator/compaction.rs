@@ -145,7 +145,7 @@ impl Allocator {
             return keys.items.slab_mut().assign(class).is_some();
         }
         if keys.items.slab().is_over_limit() && !evicts && !may_overdraw {
-            return false;
+            return self.free_dead(budget, now, keys);
         }
         let pages = keys.items.slab().pages_in_use();
         let has_progressed = self.reclaim(budget, now, keys);
@@ -185,9 +185,7 @@ impl Allocator {
 
     /// Takes the least harmful step that makes memory available to a waiting write.
     fn reclaim(&mut self, budget: u32, now: Instant, keys: &mut Keyspace<'_>) -> bool {
-        if keys.items.free_removed(&mut Budget::new(REMOVED_BLOCKS))
-            || self.remove_dead_items(budget, now, keys)
-        {
+        if self.free_dead(budget, now, keys) {
             return true;
         }
         if self.start_compaction(Urgency::Write, now, keys.items) {
@@ -202,6 +200,12 @@ impl Allocator {
                 && self.refit_some(budget, now, keys.items, keys.observers)
             || self.evict_volatile_batch(budget, now, keys)
             || keys.items.slab_mut().borrow_for_write(Some(Credit::FROM_ANY))
+    }
+
+    /// Frees some memory of removed, flushed or expired items. False if there is none.
+    fn free_dead(&mut self, budget: u32, now: Instant, keys: &mut Keyspace<'_>) -> bool {
+        keys.items.free_removed(&mut Budget::new(REMOVED_BLOCKS))
+            || self.remove_dead_items(budget, now, keys)
     }
 
     /// Lets the next assignment of a page exceed the limit.
