@@ -6,6 +6,7 @@ import { bytes, exact, keyText, percent, span } from "./format.js";
 import { keyLink } from "./lists.js";
 
 const TYPES = { string: "Strings", list: "Lists", set: "Sets", hash: "Hashes", zset: "Sorted sets", stream: "Streams", "ReJSON-RL": "JSON documents", "MBbloom--": "Bloom filters" };
+const COLLECTIONS = ["list", "set", "hash", "zset", "stream"];
 const PARTS = {
   item_bytes: "Items",
   slack_bytes: "Slack in chunks",
@@ -66,7 +67,7 @@ export function bigKeys(who) {
     ["Key", (it) => (isCut(it) ? el("span", { class: "key" }, keyText(it.key), "…") : keyLink(who, it.key, it.database)), "wrap"],
     ["Type", (it) => it.type],
     ...SIZE,
-    ["Elements", (it) => (it.type === "string" ? "" : exact(it.elements)), "number"],
+    ["Elements", (it) => (COLLECTIONS.includes(it.type) ? exact(it.elements) : ""), "number"],
     ["Database", (it) => it.database, "number"],
   ], "There is no key.");
   const prefixes = table([
