@@ -336,6 +336,7 @@ impl Copying {
                 EventOverride::Only(KeyEvent::New)
             }
             CopyStage::RenameFrom => EventOverride::As(self.event),
+            CopyStage::RenameTo(_) if !self.announces => EventOverride::As(self.event),
             CopyStage::Announce | CopyStage::RenameTo(_) => EventOverride::Only(self.event),
             CopyStage::Abandon => EventOverride::AsUsual,
             _ => EventOverride::Not,

@@ -1,5 +1,7 @@
 //! Scripted cases of large values that get another key without being replicated again.
 
+use std::collections::BTreeSet;
+
 use rand::{RngExt, SeedableRng};
 use ringlane_protocol::resp::RedisReply::{self, Number};
 use ringlane_simulation::{Connection, Fault, Shape, Simulation, TICK};
@@ -131,6 +133,26 @@ fn a_follower_that_copies_the_keys_gets_those_that_are_renamed_meanwhile() {
     assert_eq!(cluster.each(|it| it.store_failures), [0; 3]);
     assert_eq!(cluster.items(), [40; 3]);
     assert!(!cluster.has_different_replicas());
+}
+
+#[test]
+fn a_long_value_has_the_events_of_a_short_one() {
+    let mut cluster = form(shape());
+    cluster.call(0, "CONFIG SET notify-keyspace-events KAn");
+    let [short, long] = [1, 100].map(|count| {
+        cluster.call(0, "DEL {t}target");
+        grow(&mut cluster, TYPES[0][0], "{t}source", count);
+        cluster.simulation.pass(SECOND);
+        let mut subscriber = Connection::open(&mut cluster.simulation, 0, 1).unwrap();
+        subscriber.call(&mut cluster.simulation, &[words("PSUBSCRIBE __keyspace@0__:*")]).unwrap();
+        cluster.simulation.pass(SECOND);
+        cluster.call(0, "RENAME {t}source {t}target");
+        cluster.simulation.pass(SECOND);
+        let messages = subscriber.receive(&cluster.simulation).unwrap();
+        BTreeSet::from_iter(messages.iter().map(|it| format!("{it:?}")))
+    });
+    assert_eq!(short.len(), 3);
+    assert_eq!(short, long);
 }
 
 #[test]
