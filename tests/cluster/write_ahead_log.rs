@@ -57,6 +57,11 @@ fn a_cluster_that_loses_its_power_has_all_acknowledged_writes_deletions_and_flus
     expect_changed(&cluster);
     assert_eq!(cluster.nodes[1].client().ask("mg chosen c"), "HD c77");
 
+    cluster.up().for_each(|node| assert_eq!(say(&mut node.client(), &["SAVE"]), ["+OK"]));
+    cut_power(&mut cluster, &disks);
+    expect_changed(&cluster);
+    assert_eq!(cluster.nodes[1].client().ask("mg chosen c"), "HD c77");
+
     assert_eq!(cluster.nodes[0].client().ask("flush_all"), "OK");
     set(&cluster.nodes[0], 0..10, "new");
     cut_power(&mut cluster, &disks);

@@ -576,8 +576,7 @@ impl Shard {
         self.has_work = true;
     }
 
-    /// Like [`Shard::begin_save`], but a replicated shard too saves its items as they are now. It leaves out
-    /// the tombstones, so only a replica of the log can restart from these records.
+    /// Like [`Shard::begin_save`], but a replicated shard too saves its items as they are now.
     pub fn begin_save_of_moment(&mut self, now: Instant) {
         self.observers.begin_save_of_moment(now, &mut self.items, &self.versions);
         self.has_work = true;

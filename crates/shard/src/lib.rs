@@ -269,7 +269,7 @@ impl Shard {
         self.items.end_change();
         self.items.run_deferred_free(&mut self.observers);
         if self.observers.is_saving() {
-            self.observers.save_before_request(request, now, &mut self.items);
+            self.observers.save_before_request(request, now, &mut self.items, &self.versions);
         }
         let is_backed = self.observers.dirty.is_some() && self.diverts(request);
         if is_backed

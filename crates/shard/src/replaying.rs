@@ -159,7 +159,7 @@ impl Shard {
         {
             let operation = Operation::Delete(Delete::default());
             let request = Request { operation, ..self.look_up(key) };
-            self.observers.save_before_request(&request, now, &mut self.items);
+            self.observers.save_before_request(&request, now, &mut self.items, &self.versions);
         }
     }
 

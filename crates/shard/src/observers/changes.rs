@@ -422,7 +422,7 @@ impl Observers {
             return;
         }
         if self.is_saving() {
-            self.save_before_change(key, hash, items);
+            self.save_before_change(key, hash, items, versions);
         }
         if self.journal.is_some() {
             self.journal_replica(key, hash, now, items, versions);

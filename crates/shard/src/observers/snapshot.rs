@@ -7,7 +7,7 @@
 //!
 //! A standalone shard saves its items as they were at one `moment`. A replicated shard makes a
 //! `rolling` snapshot, which needs no copies: versions and the other replicas reconcile its records.
-//! It saves one moment too for a backup of the whole cluster, and in a sharded store without a journal.
+//! It saves one moment too for a backup of the whole cluster, and in a sharded store.
 
 use std::ops::Range;
 
@@ -26,7 +26,7 @@ use ringlane_types::key::{Databases, Key};
 use ringlane_types::request::{ItemRef, Request};
 use ringlane_types::time::Instant;
 use rolling::Rolling;
-use saved_records::{save_condition, save_token};
+use saved_records::{put_token, save_condition};
 
 pub(crate) mod frozen;
 mod moment;
@@ -102,7 +102,7 @@ impl Observers {
     ) {
         self.journal_snapshot();
         self.end_save(items, versions);
-        let scan = Scan::Moment(Moment::begin(now, items));
+        let scan = Scan::Moment(Moment::begin(now, items, versions));
         (self.saving, self.is_watched) = (Some(Box::new(Saving(scan))), true);
     }
 
@@ -114,10 +114,11 @@ impl Observers {
     }
 
     pub(crate) fn saved_horizon(&self, versions: &Versions) -> Instant {
-        match self.scan() {
-            Some(Scan::Rolling(rolling)) => rolling.horizon.max(versions.tombstone_horizon()),
-            _ => versions.tombstone_horizon(),
-        }
+        let horizon = self.scan().map_or(Instant::default(), |scan| match scan {
+            Scan::Moment(moment) => moment.horizon,
+            Scan::Rolling(rolling) => rolling.horizon,
+        });
+        horizon.max(versions.tombstone_horizon())
     }
 
     pub(crate) fn end_save(
@@ -149,21 +150,28 @@ impl Observers {
         request: &Request<'_>,
         now: Instant,
         items: &mut Items,
+        versions: &Versions,
     ) {
         let Some(Scan::Moment(moment)) = self.scan_mut() else { return };
         moment.record_time(now);
         if request.operation.may_change() {
-            self.save_before_change(request.key, request.hash, items);
+            self.save_before_change(request.key, request.hash, items, versions);
         }
     }
 
     /// Saves the item of a key that is about to change, if the snapshot still needs it.
-    pub(super) fn save_before_change(&mut self, key: &[u8], hash: KeyHash, items: &mut Items) {
+    pub(super) fn save_before_change(
+        &mut self,
+        key: &[u8],
+        hash: KeyHash,
+        items: &mut Items,
+        versions: &Versions,
+    ) {
         if let Some(Scan::Moment(moment)) = self.scan_mut()
             && moment.is_ahead(hash)
             && let Some((_, head)) = items.find_any(key, hash)
         {
-            moment.preserve(&head, items);
+            moment.preserve(&head, versions.token_of(&head, items), items);
         }
     }
 
@@ -243,8 +251,12 @@ impl Observers {
 
     /// Records an item that leaves the index.
     pub(super) fn record_unsaved(&mut self, head: &Head, reason: RemovalReason, items: &Items) {
-        if let Some(Scan::Rolling(rolling)) = self.scan_mut() {
-            rolling.record_removed(head, reason, items);
+        match self.scan_mut() {
+            Some(Scan::Rolling(rolling)) => rolling.record_removed(head, reason, items),
+            Some(Scan::Moment(moment)) if reason == RemovalReason::Expired => {
+                moment.record_expired(head, items);
+            }
+            _ => {}
         }
     }
 
@@ -289,7 +301,7 @@ impl Observers {
             Scan::Moment(moment) if moment.is_lost => return false,
             Scan::Moment(moment) => {
                 moment.record_time(now);
-                (moment.put_slice(out, items), moment.has_more())
+                (moment.put_slice(out, items, versions), moment.has_more())
             }
             Scan::Rolling(rolling) => {
                 (rolling.put_slice(out, now, items, versions), rolling.has_more())
@@ -385,8 +397,8 @@ fn put_with_token(
     versions: &Versions,
 ) -> Option<usize> {
     let next = put_part(summary, head, from, out, now, items);
-    if next.is_none() {
-        save_token((head, saved_item(head, now, items)), summary, out, items, versions);
+    if let Some(token) = versions.token_of(head, items).filter(|_| next.is_none()) {
+        put_token(head.full_key(items.memory()), saved_item(head, now, items), token, summary, out);
     }
     next
 }

@@ -1,5 +1,7 @@
 //! Reads *records*: the versioned state of a key on one replica, which is an item or a deletion.
 
+use std::ops::Range;
+
 use super::Versions;
 use super::tombstone::Tombstone;
 use crate::items::Items;
@@ -136,6 +138,25 @@ impl Versions {
                 visit(Key { database: hash.database(), bytes }, kept);
             }
         });
+    }
+
+    /// The numbers of all tombstones, or `None` in a shard that retains none.
+    pub(crate) fn deletion_numbers(&self) -> Option<Range<u64>> {
+        Some(self.tombstones.as_ref()?.table.numbers())
+    }
+
+    /// The tombstone with this `number` as a record, unless it is gone, flushed or due to be dropped.
+    pub(crate) fn numbered_deletion(
+        &self,
+        number: u64,
+        now: Instant,
+        items: &Items,
+    ) -> Option<(Key<'_>, StoredRecord<'static>)> {
+        let (bytes, hash, tombstone) = self.tombstones.as_ref()?.table.numbered(number)?;
+        Some((
+            Key { database: hash.database(), bytes },
+            self.deletion(hash, tombstone, now, items)?,
+        ))
     }
 
     /// A tombstone as a record; `None` if it is flushed or may be dropped.

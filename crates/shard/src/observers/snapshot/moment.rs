@@ -1,4 +1,4 @@
-//! Saves the items of a standalone shard as they were at one *moment*, while clients change them.
+//! Saves the items of a shard as they were at one *moment*, while clients change them.
 //!
 //! An item that the scan has not reached is saved just before its first change or removal, and then
 //! [marked](crate::items::saved_marks). A short item is copied into a *backlog* of records. A long
@@ -8,13 +8,21 @@
 //! The backlog is written before the scan continues. As it grows, the node first lifts the rate limit
 //! and then pauses its clients: see [`SaveBacklog`]. A pinned value keeps its slab memory after its key
 //! has gone, so clients also pause before such values take the memory of live keys.
+//!
+//! The tombstones of a replicated shard come before all items. So if a key is deleted after the moment, its item
+//! replaces the tombstone when the snapshot is loaded.
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 
 use super::frozen::{Frozen, freeze, preserve_frozen, put_frozen};
-use super::{END, PART_BYTES, SHORT_BYTES, SLICE_BUCKETS, SLICE_BYTES, put_part, saved_item};
+use super::saved_records::{put_token, put_tombstone};
+use super::{
+    END, PART_BYTES, SHORT_BYTES, SLICE_BUCKETS, SLICE_BYTES, put_part, put_with_token, saved_item,
+};
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
+use crate::versions::Versions;
 use ringlane_collections::BlockId;
 use ringlane_memory::item::{self, HAS_TTL, Head};
 use ringlane_memory::prefetch::prefetch;
@@ -33,6 +41,8 @@ const LIMIT_BYTES_MIN: usize = 4 << 20;
 const LOST_TIMES: usize = 4;
 /// Bytes of the backlog that one slice takes. They only have to be copied.
 const BACKLOG_SLICE_BYTES: usize = 256 << 10;
+/// The tombstones that one slice looks at.
+const SLICE_TOMBSTONES: usize = 256;
 /// The bookkeeping for a pinned item.
 const PINNED_BYTES: usize = 2 << 10;
 
@@ -52,6 +62,10 @@ pub enum SaveBacklog {
 pub(super) struct Moment {
     /// Keys whose reversed hash is below this have been scanned.
     position: u64,
+    /// The numbers of the tombstones that are still to be written; `None` if the shard retains none.
+    tombstones: Option<Range<u64>>,
+    /// Tombstones that arrived before this are left out.
+    pub(super) horizon: Instant,
     /// The latest time that the shard has seen.
     now: Instant,
     /// Whole records, in buffers of about [`PART_BYTES`].
@@ -85,18 +99,21 @@ enum PinnedValue {
 /// A long string. Its bytes stay, but its metadata can change and bytes can be appended.
 struct PinnedString {
     saved: SavedItem,
+    token: Option<u64>,
     written: usize,
     length: usize,
 }
 
 impl Moment {
-    pub(super) fn begin(now: Instant, items: &mut Items) -> Self {
+    pub(super) fn begin(now: Instant, items: &mut Items, versions: &Versions) -> Self {
         items.begin_moment();
         let mut summary = CoreSummary::default();
         summary.memory_bytes = super::memory_bytes(items);
         let share_of = |bytes: usize| LIMIT_BYTES_MIN.max(bytes / LIMIT_DIVISOR);
         Self {
             position: 0,
+            tombstones: versions.deletion_numbers(),
+            horizon: versions.horizon_to_save(),
             now,
             records: VecDeque::new(),
             queue: VecDeque::new(),
@@ -151,24 +168,50 @@ impl Moment {
         !self.is_lost && u64::from(hash.bucket_bits().reverse_bits()) >= self.position
     }
 
-    /// Saves an item that [is ahead](Self::is_ahead) of the scan, before it changes.
-    pub(super) fn preserve(&mut self, head: &Head, items: &mut Items) {
+    /// Saves an item that [is ahead](Self::is_ahead) of the scan, and its CAS `token` if a client has chosen one,
+    /// before it changes.
+    pub(super) fn preserve(&mut self, head: &Head, token: Option<u64>, items: &mut Items) {
         if !self.needs(head, items) {
             return;
         }
         items.mark_saved(head.item);
         if is_short(head, items) {
-            if self.records.back().is_none_or(|records| records.len() >= PART_BYTES) {
-                self.records.push_back(Vec::new());
-            }
-            let records = self.records.back_mut().expect("one has just been added");
-            let before = records.capacity();
-            put_part(&mut self.summary, head, 0, records, self.now, items);
-            self.heap_bytes += records.capacity() - before;
+            let now = self.now;
+            self.add_to_backlog(|summary, out| {
+                put_part(summary, head, 0, out, now, items);
+                if let Some(token) = token {
+                    let key = head.full_key(items.memory());
+                    put_token(key, saved_item(head, now, items), token, summary, out);
+                }
+            });
         } else {
-            self.pin(head, items);
+            self.pin(head, token, items);
         }
         self.is_lost |= self.heap_bytes > self.lost_bytes;
+    }
+
+    fn add_to_backlog(&mut self, put: impl FnOnce(&mut CoreSummary, &mut Vec<u8>)) {
+        if self.records.back().is_none_or(|records| records.len() >= PART_BYTES) {
+            self.records.push_back(Vec::new());
+        }
+        let records = self.records.back_mut().expect("one has just been added");
+        let before = records.capacity();
+        put(&mut self.summary, records);
+        self.heap_bytes += records.capacity() - before;
+    }
+
+    /// Saves the tombstone of an expired item that is being removed.
+    pub(super) fn record_expired(&mut self, head: &Head, items: &Items) {
+        if self.buries(head, items) && self.is_ahead(items.hash_of(head)) {
+            let key = head.full_key(items.memory());
+            self.add_to_backlog(|summary, out| put_tombstone(key, head.version, summary, out));
+            self.is_lost |= self.heap_bytes > self.lost_bytes;
+        }
+    }
+
+    /// Whether an item is saved as a tombstone once it has expired.
+    fn buries(&self, head: &Head, items: &Items) -> bool {
+        self.tombstones.is_some() && items.is_of_moment(head)
     }
 
     /// Saves an item that is about to be deleted, replaced or reclaimed after a flush.
@@ -183,7 +226,7 @@ impl Moment {
             && free_bytes(items) < self.limit_bytes
             && self.would_pin(head, items);
         if self.is_ahead(items.hash_of(head)) {
-            self.preserve(head, items);
+            self.preserve(head, None, items);
         }
         if let Some(pinned) = self.pinned.get_mut(&head.item.0).filter(|it| it.removed_bytes == 0) {
             pinned.removed_bytes = head.value_bytes(items.memory());
@@ -239,13 +282,14 @@ impl Moment {
         items.is_of_moment(head) && !has_expired
     }
 
-    fn pin(&mut self, head: &Head, items: &mut Items) {
+    fn pin(&mut self, head: &Head, token: Option<u64>, items: &mut Items) {
         items.pin_exempt(head.item);
         let chain = head.chain(items.memory()).filter(|_| items.type_of(head) != ValueType::String);
         let value = match chain {
             Some(chain) => PinnedValue::Collection(Box::new(freeze(head, chain, self.now, items))),
             None => PinnedValue::String(PinnedString {
                 saved: saved_item(head, self.now, items),
+                token,
                 written: 0,
                 length: head.value_bytes(items.memory()),
             }),
@@ -262,7 +306,21 @@ impl Moment {
     }
 
     /// Appends the next records. Returns an item that has been finished, which the caller must unpin.
-    pub(super) fn put_slice(&mut self, out: &mut Vec<u8>, items: &mut Items) -> Option<ItemRef> {
+    pub(super) fn put_slice(
+        &mut self,
+        out: &mut Vec<u8>,
+        items: &mut Items,
+        versions: &Versions,
+    ) -> Option<ItemRef> {
+        if let Some(numbers) = self.tombstones.as_mut().filter(|it| !Range::is_empty(it)) {
+            let deletion = |number| versions.numbered_deletion(number, self.now, items);
+            for (key, record) in numbers.take(SLICE_TOMBSTONES).filter_map(deletion) {
+                if record.used > self.horizon {
+                    put_tombstone(key, record.version, &mut self.summary, out);
+                }
+            }
+            return None;
+        }
         let start = out.len();
         while out.len() - start < BACKLOG_SLICE_BYTES
             && let Some(records) = self.records.pop_front()
@@ -278,22 +336,26 @@ impl Moment {
             if self.position == END || out.len() >= full {
                 break;
             }
-            self.put_bucket(out, items);
+            self.put_bucket(out, items, versions);
         }
         None
     }
 
-    fn put_bucket(&mut self, out: &mut Vec<u8>, items: &mut Items) {
+    fn put_bucket(&mut self, out: &mut Vec<u8>, items: &mut Items, versions: &Versions) {
         let (memory, mut long) = (items.memory(), Vec::new());
         let (bucket, bits) = items.index().bucket_with((self.position as u32).reverse_bits());
         self.position += END >> bits;
         items.index().visit_bucket(memory, bucket, |item| prefetch(memory, item::offset(item)));
         items.index().visit_bucket(memory, bucket, |item| match Head::read(memory, item) {
-            head if !self.needs(&head, items) => {}
+            head if !self.needs(&head, items) => {
+                if self.buries(&head, items) {
+                    put_tombstone(head.full_key(memory), head.version, &mut self.summary, out);
+                }
+            }
             head if !is_short(&head, items) => long.push(head),
-            head => _ = put_part(&mut self.summary, &head, 0, out, self.now, items),
+            head => _ = put_with_token(&mut self.summary, &head, 0, out, self.now, items, versions),
         });
-        long.iter().for_each(|head| self.pin(head, items));
+        long.iter().for_each(|head| self.pin(head, versions.token_of(head, items), items));
     }
 
     /// Appends a part of the first pinned item, and returns the item after its last part.
@@ -342,6 +404,9 @@ impl PinnedString {
             self.saved.is_last
         });
         summary.count(&self.saved, out.len() - start);
+        if let Some(token) = self.token.filter(|_| self.saved.is_last) {
+            put_token(key, self.saved, token, summary, out);
+        }
         !self.saved.is_last
     }
 }

@@ -34,6 +34,16 @@ fn put(key: Key<'_>, item: SavedItem, summary: &mut CoreSummary, out: &mut Vec<u
     summary.records += 1;
 }
 
+/// Appends a tombstone of this `version`.
+pub(super) fn put_tombstone(
+    key: Key<'_>,
+    version: u64,
+    summary: &mut CoreSummary,
+    out: &mut Vec<u8>,
+) {
+    put(key, tombstone(version), summary, out);
+}
+
 /// Appends the tombstones of a bucket that have arrived after `horizon`.
 pub(super) fn save_tombstones(
     (bucket, horizon): (u32, Instant),
@@ -49,7 +59,7 @@ pub(super) fn save_tombstones(
         items,
         |key, deletion| {
             if deletion.used > horizon {
-                put(key, tombstone(deletion.version), summary, out);
+                put_tombstone(key, deletion.version, summary, out);
             }
         },
     );
@@ -68,21 +78,18 @@ pub(super) fn save_tombstone(
         .record(&key, items.hash_key(key), now, items)
         .filter(|_| versions.has_tombstones());
     let deletion = record.filter(|record| record.item.is_none());
-    deletion.inspect(|it| put(key, tombstone(it.version), summary, out)).is_some()
+    deletion.inspect(|it| put_tombstone(key, it.version, summary, out)).is_some()
 }
 
-/// Appends the token of an item whose last part was `saved`, if it has one.
-pub(super) fn save_token(
-    (head, saved): (&Head, SavedItem),
+/// Appends the `token` of an item whose last part was `saved`.
+pub(super) fn put_token(
+    key: Key<'_>,
+    saved: SavedItem,
+    token: u64,
     summary: &mut CoreSummary,
     out: &mut Vec<u8>,
-    items: &Items,
-    versions: &Versions,
 ) {
-    if let Some(version) = versions.token_of(head, items) {
-        let token = SavedItem { is_first: false, is_last: false, version, ..saved };
-        put(head.full_key(items.memory()), token, summary, out);
-    }
+    put(key, SavedItem { is_first: false, is_last: false, version: token, ..saved }, summary, out);
 }
 
 /// Appends the condition of a dirty item, if the part that is `saved` next is its first.
@@ -120,6 +127,10 @@ mod tests {
     const LIFETIME: Duration = Duration::from_secs(600);
     const LATER: Instant = Instant::from_millis(1_800_000_000_000);
 
+    /// The two kinds of snapshot.
+    const BEGINNINGS: [fn(&mut Shard, Instant); 2] =
+        [Shard::begin_save, Shard::begin_save_of_moment];
+
     /// A shard whose versions are their times.
     fn shard(seed: u64) -> Shard {
         let mut shard = Shard::new(&ShardConfig::tiny(), Rc::new(HashSecret::of_seed(seed)), 0, 1);
@@ -142,10 +153,9 @@ mod tests {
         Some((record.version, record.item.map(|item| item.token)))
     }
 
-    /// Another shard that has loaded a snapshot of it much later, and the horizon of that snapshot.
+    /// Another shard that has loaded its running snapshot much later, and the horizon of that snapshot.
     fn reloaded(saved: &mut Shard, now: Instant) -> (Shard, Instant) {
         let (mut out, mut loaded) = (Vec::new(), shard(2));
-        saved.begin_save(now);
         while saved.save_slice(&mut out, now) {}
         let horizon = saved.saved_horizon();
         let records = SavedRecords::new(&out).map(|it| loaded.load_record(&it.unwrap(), LATER));
@@ -156,34 +166,64 @@ mod tests {
 
     #[test]
     fn versions_tokens_and_deletions_outlast_any_pause() {
-        let (mut saved, version) = (shard(1), NOW.as_millis());
-        store(&mut saved, "flushed", None, NOW.before(LIFETIME / 2));
-        saved.flush_records(Databases::ALL, version - 1);
-        store(&mut saved, "plain", Some((Deadline::NEVER, None)), NOW);
-        store(&mut saved, "chosen", Some((Deadline::NEVER, Some(7))), NOW);
-        store(&mut saved, "brief", Some((Deadline::at(NOW.after(LIFETIME)), None)), NOW);
-        store(&mut saved, "deleted", None, NOW);
-        let (loaded, _) = reloaded(&mut saved, NOW);
-        assert_eq!(held(&loaded, "plain", LATER), Some((version, Some(None))));
-        assert_eq!(held(&loaded, "chosen", LATER), Some((version, Some(Some(7)))));
-        assert_eq!(held(&loaded, "brief", LATER), Some((version, None)));
-        assert_eq!(held(&loaded, "deleted", LATER), Some((version, None)));
-        assert_eq!(held(&loaded, "flushed", LATER), None);
+        for begin in BEGINNINGS {
+            let (mut saved, version) = (shard(1), NOW.as_millis());
+            store(&mut saved, "flushed", None, NOW.before(LIFETIME / 2));
+            saved.flush_records(Databases::ALL, version - 1);
+            store(&mut saved, "plain", Some((Deadline::NEVER, None)), NOW);
+            store(&mut saved, "chosen", Some((Deadline::NEVER, Some(7))), NOW);
+            store(&mut saved, "brief", Some((Deadline::at(NOW.after(LIFETIME)), None)), NOW);
+            store(&mut saved, "deleted", None, NOW);
+            begin(&mut saved, NOW);
+            let (loaded, _) = reloaded(&mut saved, NOW);
+            assert_eq!(held(&loaded, "plain", LATER), Some((version, Some(None))));
+            assert_eq!(held(&loaded, "chosen", LATER), Some((version, Some(Some(7)))));
+            assert_eq!(held(&loaded, "brief", LATER), Some((version, None)));
+            assert_eq!(held(&loaded, "deleted", LATER), Some((version, None)));
+            assert_eq!(held(&loaded, "flushed", LATER), None);
+        }
     }
 
     #[test]
     fn of_a_full_table_all_tombstones_behind_the_horizon_are_loaded_again() {
-        let (mut saved, at) = (shard(1), |number| NOW.after(Duration::from_millis(number)));
-        (0..20_000).for_each(|n| store(&mut saved, &format!("key {n}"), None, at(n)));
-        let (mut loaded, horizon) = reloaded(&mut saved, at(20_000));
-        assert!(saved.tombstone_horizon() < horizon && horizon < at(18_000));
-        let mut later = (0..20_000).filter(|n| at(*n) > horizon);
-        assert!(later.all(|n| held(&loaded, &format!("key {n}"), LATER).is_some()));
-        assert_eq!(loaded.take_unloaded_tombstones(), Instant::default());
+        for begin in BEGINNINGS {
+            let (mut saved, at) = (shard(1), |number| NOW.after(Duration::from_millis(number)));
+            (0..20_000).for_each(|n| store(&mut saved, &format!("key {n}"), None, at(n)));
+            begin(&mut saved, at(20_000));
+            let (mut loaded, horizon) = reloaded(&mut saved, at(20_000));
+            assert!(saved.tombstone_horizon() < horizon && horizon < at(18_000));
+            let mut later = (0..20_000).filter(|n| at(*n) > horizon);
+            assert!(later.all(|n| held(&loaded, &format!("key {n}"), LATER).is_some()));
+            assert_eq!(loaded.take_unloaded_tombstones(), Instant::default());
 
-        (0..20_000).for_each(|n| store(&mut loaded, &format!("more {n}"), None, at(n)));
-        assert!(loaded.take_unloaded_tombstones() > at(10_000));
-        assert_eq!(loaded.tombstone_horizon(), Instant::default());
+            (0..20_000).for_each(|n| store(&mut loaded, &format!("more {n}"), None, at(n)));
+            assert!(loaded.take_unloaded_tombstones() > at(10_000));
+            assert_eq!(loaded.tombstone_horizon(), Instant::default());
+        }
+    }
+
+    #[test]
+    fn a_snapshot_of_one_moment_has_no_later_deletion_and_buries_what_expires() {
+        let (mut saved, version) = (shard(1), NOW.as_millis());
+        let soon = NOW.after(Duration::from_secs(5));
+        store(&mut saved, "again", None, NOW.before(LIFETIME / 2));
+        for key in ["again", "chosen"] {
+            store(&mut saved, key, Some((Deadline::NEVER, Some(7))), NOW);
+        }
+        store(
+            &mut saved,
+            "brief",
+            Some((Deadline::at(NOW.after(Duration::from_secs(1))), None)),
+            NOW,
+        );
+        saved.begin_save_of_moment(NOW);
+        store(&mut saved, "again", None, soon);
+        store(&mut saved, "chosen", None, soon);
+        while saved.maintain(soon, 64) {}
+        let (loaded, _) = reloaded(&mut saved, soon);
+        assert_eq!(held(&loaded, "again", LATER), Some((version, Some(Some(7)))));
+        assert_eq!(held(&loaded, "chosen", LATER), Some((version, Some(Some(7)))));
+        assert_eq!(held(&loaded, "brief", LATER), Some((version, None)));
     }
 
     #[test]

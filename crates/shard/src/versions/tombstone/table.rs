@@ -3,6 +3,8 @@
 //! A tombstone is a hash and a version, which is all that a lookup needs. Only scans need keys. The
 //! keys are in a second ring, where newer keys overwrite the oldest keys when space runs out.
 
+use std::ops::Range;
+
 use ringlane_memory::index::bucket_among;
 use ringlane_types::Budget;
 use ringlane_types::hash::KeyHash;
@@ -225,12 +227,26 @@ impl Table {
                     && self.age(at) < self.end - self.first_keyed
                     && let Some(tombstone) = slot.tombstone()
                 {
-                    let start = self.key_start(slot) % self.keys.len() as u64;
-                    let key = &self.keys[start as usize..][..slot.until_and_length as u16 as usize];
-                    visit(key, slot.hash, tombstone);
+                    visit(self.key_of(slot), slot.hash, tombstone);
                 }
             }
         }
+    }
+
+    /// The numbers of the slots that have their keys. They ascend as slots are taken.
+    pub(crate) fn numbers(&self) -> Range<u64> {
+        self.first_keyed..self.end
+    }
+
+    /// The tombstone in the slot with this `number`, and its key, unless they are gone.
+    pub(crate) fn numbered(&self, number: u64) -> Option<(&[u8], KeyHash, Tombstone)> {
+        let slot = self.numbers().contains(&number).then(|| self.slot(number))?;
+        Some((self.key_of(slot), slot.hash, slot.tombstone()?))
+    }
+
+    fn key_of(&self, slot: &Slot) -> &[u8] {
+        let start = self.key_start(slot) % self.keys.len() as u64;
+        &self.keys[start as usize..][..slot.until_and_length as u16 as usize]
     }
 
     fn slot(&self, number: u64) -> &Slot {
