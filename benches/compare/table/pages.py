@@ -7,7 +7,8 @@ from statistics import geometric_mean, median
 
 from results import CLUSTERS, KINDS, MIXES, Results
 
-WORST_ROWS = 8
+WORST_ROWS = 10
+THREADS = ("default", "pinned")
 MARKED = re.compile(r"(<!-- published (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 LABELS = {row: label for rows in KINDS.values() for row, label in rows.items()}
 ONE_NODE = [row for kind, rows in KINDS.items() if kind not in CLUSTERS for row in rows]
@@ -26,13 +27,13 @@ def label(row: str) -> str:
 
 
 def worst_first(results: Results, rows: Iterable[str]) -> list[str]:
-    return sorted(rows, key=lambda row: -results.ratio(row, "default"))
+    return sorted(rows, key=lambda row: -max(results.ratio(row, it) for it in THREADS))
 
 
 def against_valkey(results: Results, rows: Iterable[str]) -> str:
     return table(
         ["CPU against Valkey", "Default", "Pinned"],
-        ([label(row), *(spread(results.ratios(row, it)) for it in ("default", "pinned"))] for row in rows),
+        ([label(row), *(spread(results.ratios(row, it)) for it in THREADS)] for row in rows),
     )
 
 
@@ -94,18 +95,18 @@ def failovers(results: Results) -> str:
 def headline(results: Results) -> str:
     def cpu(text: str, row: str) -> list[str]:
         memcached = f"{results.ratio(row, 'default text', 'memcached text'):.2f}" if row in MIXES else ""
-        return [text, f"{results.ratio(row, 'default'):.2f}", memcached]
+        return [text, *(f"{results.ratio(row, it):.2f}" for it in THREADS), memcached]
 
     cells = [ratio for ratios in results.memory.values() for ratio in ratios]
     item = results.item_bytes["ringlane"] / results.item_bytes["memcached"]
     losses = [worst_first(results, rows)[0] for rows in (ONE_NODE, KINDS["Sharded store"])]
     return table(
-        ["", f"Valkey {results.valkey}", f"memcached {results.memcached}"],
+        ["", f"Valkey {results.valkey}", "The same, pinned", f"memcached {results.memcached}"],
         [
             cpu("CPU for nine reads for each write, pipelined", "9:1, 16 connections, pipeline 16"),
-            cpu("The same without a pipeline", "9:1, 50 connections"),
-            ["Memory per key: the mean of all types, and a small item", f"{geometric_mean(cells):.2f}", f"{item:.2f}"],
-            cpu("CPU for pipelined `SET` in a store, against two asynchronous replicas", "store SET -P 16"),
+            cpu("The same over 50 connections without a pipeline", "9:1, 50 connections"),
+            ["Memory per key: the mean of all types, and a small item", f"{geometric_mean(cells):.2f}", "", f"{item:.2f}"],
+            cpu("CPU for pipelined `SET` in a store without disks, against two asynchronous replicas", "store SET -P 16"),
             cpu(f"CPU in the worst case on one node: {label(losses[0])}", losses[0]),
             cpu(f"CPU in the worst case in a cluster: {label(losses[1])}", losses[1]),
         ],

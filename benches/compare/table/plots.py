@@ -38,7 +38,7 @@ def draw_cpu(results: Results, path: Path) -> None:
     axes.set_yticks(range(len(lines)), [line[0] for line in lines])
     axes.invert_yaxis()
     axes.grid(axis="x", alpha=0.3)
-    axes.set_xlabel("CPU per request divided by Valkey's (left of 1 is better)")
+    axes.set_xlabel("CPU per request divided by the peer's: Valkey, unless stated (left of 1 is better)")
     axes.legend(loc="upper right")
     save(figure, path)
 
