@@ -50,7 +50,7 @@ pub trait Rows {
     /// The index of the first row for whose beginning `is_before` is false, and at least 1.
     fn partition_point(&self, is_before: impl Fn(&[u8]) -> bool) -> usize;
 
-    /// Is told the work of a command that has ended, in visited values.
+    /// Records the work of a command that has ended, in visited values.
     fn record_steps(&self, _steps: usize) {}
 }
 

@@ -201,7 +201,7 @@ fn each_value_keeps_exactly_one_key_through_faults_and_regroupings() {
             cluster.simulation.grow();
         }
         cluster.simulation.pass(4 * SECOND);
-        client.close(&mut cluster.simulation);
+        client.close(&cluster.simulation);
         cluster.settle();
     }
     cluster.cut_power();

@@ -237,9 +237,7 @@ impl StepRunner<'_> {
             let bytes_max = self.settings.transaction_bytes_max;
             draft.limit(bytes_max, bytes_max / FRESH_PART);
             state.is_written |= turn.held_version(key) == work.version;
-            if state.is_written {
-                state.prior.get_or_insert_default();
-            }
+            state.prior = state.prior.take().or_else(|| state.is_written.then(RecordBuf::default));
         } else {
             // Writes keep the usual limit, since replicas repeat them under it.
             if matches!(request.operation, Command::Call(call) if allows_long_reply(call.function))

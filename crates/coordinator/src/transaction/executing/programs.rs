@@ -81,6 +81,10 @@ enum Halt {
 }
 
 impl<S: Records, O: Effects> TagKeys<'_, '_, '_, '_, S, O> {
+    fn execute_once(&mut self, request: &Request<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
+        self.runner.execute_in_transaction(self.is_trial, self.work, request, out, self.turn)
+    }
+
     /// Executes a request and writes its response to the empty `response`. The store only starts a
     /// long search or removal.
     fn begin(&mut self, asked: &ProgramRequest<'_>, response: &mut Vec<u8>) -> Result<(), Refusal> {
@@ -92,13 +96,7 @@ impl<S: Records, O: Effects> TagKeys<'_, '_, '_, '_, S, O> {
             _ => ReplyLimit::FULL,
         };
         let request = &asked.request.with_reply_limit(reply_limit);
-        self.runner.execute_in_transaction(
-            self.is_trial,
-            self.work,
-            request,
-            response,
-            self.turn,
-        )?;
+        self.execute_once(request, response)?;
         let ticket = is_on_collection.then(|| ticket_in(response)).flatten();
         *self.later = ticket.map(|ticket| (request.full_key().into(), ticket));
         Ok(())
@@ -111,13 +109,7 @@ impl<S: Records, O: Effects> TagKeys<'_, '_, '_, '_, S, O> {
         let operation = Operation::Call(Call::new(KeyCommand::ContinueReply, Arguments(&list)));
         let request = &Request { key: &key.bytes, hash: self.hash(key.get()), operation };
         response.clear();
-        self.runner.execute_in_transaction(
-            self.is_trial,
-            self.work,
-            request,
-            response,
-            self.turn,
-        )?;
+        self.execute_once(request, response)?;
         if let Ok(Response::Miss) = codec::decode_response(response) {
             return Err(refusal_for_loss(key.get(), self.work, self.turn));
         }
