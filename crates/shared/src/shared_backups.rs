@@ -231,8 +231,13 @@ impl SharedBackups {
         self.changed.notify_all();
     }
 
-    /// Unlocks the state until [`Self::wake`] is called, or for the `timeout`.
-    pub fn wait<'s>(
+    /// Unlocks the state until [`Self::wake`] is called.
+    pub fn wait<'s>(&self, state: MutexGuard<'s, State>) -> MutexGuard<'s, State> {
+        self.changed.wait(state).expect(POISON)
+    }
+
+    /// Like `wait`, but at most for the `timeout`.
+    pub fn wait_timeout<'s>(
         &self,
         state: MutexGuard<'s, State>,
         timeout: Duration,

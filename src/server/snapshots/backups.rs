@@ -9,7 +9,6 @@
 //! snapshot, and with it of all writes, and the header would have to name a version before any key is known.
 
 use std::sync::{Arc, MutexGuard};
-use std::time::Duration;
 
 use super::collection::{Collection, CoreOrders};
 use super::core::Order;
@@ -30,9 +29,6 @@ mod client;
 mod gathering;
 mod share;
 mod spool;
-
-/// How long a thread without work sleeps, unless it is woken.
-const IDLE: Duration = Duration::from_secs(3600);
 
 /// Makes a node's backups.
 pub(in crate::server) struct Backups {
@@ -136,7 +132,7 @@ impl<'c> Cores<'c> {
         let mut state = self.node.backups.state();
         loop {
             match take(&mut state) {
-                None if !self.node.is_stopping() => state = self.node.backups.wait(state, IDLE),
+                None if !self.node.is_stopping() => state = self.node.backups.wait(state),
                 work => return work,
             }
         }

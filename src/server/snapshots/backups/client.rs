@@ -91,7 +91,7 @@ impl<'c> Client<'c> {
             } else if since.elapsed() > STALL_MAX {
                 return Err(Failure::transient("the client has stopped reading"));
             }
-            drop(backups.wait(state, LOOK_EVERY));
+            drop(backups.wait_timeout(state, LOOK_EVERY));
         }
         self.change(|it| it.output.push_back(self.piece.replace(Vec::with_capacity(PIECE_BYTES))));
         Ok(())

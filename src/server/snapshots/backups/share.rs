@@ -152,7 +152,7 @@ impl Task<'_> {
             match state.share.as_ref().filter(|it| it.id == self.id) {
                 None => return Err(Failure::transient(CANCELLED)),
                 Some(share) if holds(share) => return Ok(()),
-                Some(_) => state = node.backups.wait(state, LOOK_EVERY),
+                Some(_) => state = node.backups.wait_timeout(state, LOOK_EVERY),
             }
         }
         Err(Unsaved::Overtaken.into())
