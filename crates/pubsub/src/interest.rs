@@ -21,11 +21,15 @@ pub const COMMAND_LISTENERS_SLOT: usize = LISTENERS_SLOT + 1;
 /// deliver at once.
 pub const BEHIND_SLOT: usize = COMMAND_LISTENERS_SLOT + 1;
 
-/// The slots that record whose writes a subscriber may hear of: one for each database, and then those that single keys
-/// share.
+/// The slots that record whose writes a subscriber may hear of: one for each database, then those that single keys
+/// share, and those that prefixes of keys share.
 pub(crate) const HEARD_SLOTS: Range<usize> =
-    BEHIND_SLOT + 1..BEHIND_SLOT + 1 + Database::COUNT_MAX + KEY_SLOTS as usize;
+    BEHIND_SLOT + 1..FIRST_PREFIX_SLOT + (1 << PREFIX_SLOT_BITS);
 const KEY_SLOTS: u32 = 496;
+const FIRST_PREFIX_SLOT: usize = BEHIND_SLOT + 1 + Database::COUNT_MAX + KEY_SLOTS as usize;
+const PREFIX_SLOT_BITS: u32 = 11;
+/// A longer prefix shares the slot of its beginning.
+const PREFIX_BYTES_MAX: usize = 32;
 
 /// Number of slots.
 pub const INTEREST_SLOTS: usize = HEARD_SLOTS.end;
@@ -40,6 +44,18 @@ pub(crate) fn database_slot(database: Database) -> usize {
 #[inline]
 pub(crate) fn key_slot(key: &[u8]) -> usize {
     HEARD_SLOTS.start + Database::COUNT_MAX + core_of(key, 0, KEY_SLOTS) as usize
+}
+
+/// The slots of subscribers to the keys with a prefix, in any database: one for each prefix of `key`, shortest first.
+#[inline]
+pub(crate) fn prefix_slots(key: &[u8]) -> impl Iterator<Item = usize> {
+    /// Multiplying by the golden ratio spreads each byte over the highest bits.
+    const FACTOR: u32 = 0x9e37_79b1;
+    let mut hash = FACTOR;
+    key.iter().take(PREFIX_BYTES_MAX).map(move |byte| {
+        hash = (hash ^ u32::from(*byte)).wrapping_mul(FACTOR);
+        FIRST_PREFIX_SLOT + (hash >> (u32::BITS - PREFIX_SLOT_BITS)) as usize
+    })
 }
 
 /// The slot of a channel.

@@ -1,6 +1,8 @@
 //! Tracks keyspace-notification subscribers, so that no events are built when there are none.
 
-use crate::interest::{COMMAND_LISTENERS_SLOT, LISTENERS_SLOT, database_slot, key_slot};
+use crate::interest::{
+    COMMAND_LISTENERS_SLOT, LISTENERS_SLOT, database_slot, key_slot, prefix_slots,
+};
 use crate::{Audience, PubSub, SubscriberId};
 use ringlane_types::channel::ChannelKind;
 use ringlane_types::key::{Database, Databases};
@@ -13,15 +15,24 @@ fn is_about_removals(name: &[u8]) -> bool {
     name.starts_with(b"__keyevent@") && (name.ends_with(b":expired") || name.ends_with(b":evicted"))
 }
 
-/// The slot of the one database or key that a channel or pattern names, if it does.
+/// The bytes that everything which matches a pattern begins with.
+fn literal_prefix(pattern: &[u8]) -> &[u8] {
+    let end = pattern.iter().position(|byte| b"*?[\\".contains(byte));
+    &pattern[..end.unwrap_or(pattern.len())]
+}
+
+/// The slot of the one database, key or prefix of keys that a channel or pattern names, if it does.
 fn named_slot(kind: ChannelKind, name: &[u8]) -> Option<usize> {
     let by_key = name.strip_prefix(b"__keyspace@");
     let rest = by_key.or_else(|| name.strip_prefix(b"__keyevent@"))?;
     let (digits, rest) = rest.split_at(rest.iter().position(|byte| !byte.is_ascii_digit())?);
     let database = Database::new(str::from_utf8(digits).ok()?.parse().ok()?)?;
     let key = rest.strip_prefix(b"__:")?;
-    let is_one_key = kind == ChannelKind::Channel && by_key.is_some();
-    Some(if is_one_key { key_slot(key) } else { database_slot(database) })
+    let slot = by_key.and_then(|_| match kind {
+        ChannelKind::Channel => Some(key_slot(key)),
+        _ => prefix_slots(literal_prefix(key)).last(),
+    });
+    Some(slot.unwrap_or(database_slot(database)))
 }
 
 impl PubSub {
@@ -44,8 +55,7 @@ impl PubSub {
             }
             // The pattern's literal prefix must agree with `__key` or the change channel.
             ChannelKind::Pattern => {
-                let end = name.iter().position(|byte| b"*?[\\".contains(byte));
-                let plain = &name[..end.unwrap_or(name.len()).min(KEY_CHANNELS.len())];
+                let plain = literal_prefix(&name[..name.len().min(KEY_CHANNELS.len())]);
                 KEY_CHANNELS.starts_with(plain)
                     || self.change_channel.as_deref().is_some_and(|own| own.starts_with(plain))
             }
@@ -143,6 +153,11 @@ mod tests {
             (ChannelKind::Channel, "__keyevent@0__:expired", [false; 3]),
             (ChannelKind::Channel, "changes", [true; 3]),
             (ChannelKind::Pattern, "__keyspace@0__:?", [true, true, false]),
+            (ChannelKind::Pattern, "__keyspace@0__:a*", [true, false, false]),
+            (ChannelKind::Pattern, "__keyspace@0__:a", [true, false, false]),
+            (ChannelKind::Pattern, "__keyspace@0__:ab*", [false; 3]),
+            (ChannelKind::Pattern, "__keyspace@0__:\\a*", [true, true, false]),
+            (ChannelKind::Pattern, "__keyevent@0__:s*", [true, true, false]),
             (ChannelKind::Pattern, "__keyspace@9__:*", [false, false, true]),
             (ChannelKind::Pattern, "__keyspace@1*__:a", [true; 3]),
             (ChannelKind::Pattern, "__key*", [true; 3]),
@@ -160,6 +175,16 @@ mod tests {
             assert_eq!(heard(&mut pubsub), expected, "{name}");
             pubsub.leave(id);
             assert_eq!(heard(&mut pubsub), [false; 3], "{name}");
+        }
+    }
+
+    #[test]
+    fn a_prefix_of_any_length_covers_its_keys() {
+        let key = Vec::from_iter((b'a'..=b'z').cycle().take(50));
+        for length in 1..=key.len() {
+            let pattern = [b"__keyspace@0__:", &key[..length], b"*"].concat();
+            let slot = named_slot(ChannelKind::Pattern, &pattern).expect("it names a prefix");
+            assert!(prefix_slots(&key).any(|other| other == slot), "{length}");
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use ringlane_types::key::Key;
 
-use crate::interest::{HEARD_SLOTS, database_slot, key_slot};
+use crate::interest::{HEARD_SLOTS, database_slot, key_slot, prefix_slots};
 use crate::{
     BEHIND_SLOT, COMMAND_LISTENERS_SLOT, INTEREST_SLOTS, LISTENERS_SLOT, PATTERNS_SLOT,
     TRACKERS_SLOT,
@@ -72,7 +72,9 @@ impl Interests {
     #[inline]
     pub fn may_hear_of(&self, key: Key<'_>) -> bool {
         let is_set = |slot: usize| self.heard[slot - HEARD_SLOTS.start].load(Ordering::Acquire) > 0;
-        is_set(database_slot(key.database)) || is_set(key_slot(key.bytes))
+        is_set(database_slot(key.database))
+            || is_set(key_slot(key.bytes))
+            || prefix_slots(key.bytes).any(is_set)
     }
 
     /// Whether any core [wants changes](Interest::wants_changes).
