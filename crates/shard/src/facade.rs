@@ -721,7 +721,7 @@ impl Shard {
         now: Instant,
         visit: impl FnMut(Key<'_>, ValueType),
     ) -> Option<u64> {
-        self.versions.scan_keys(database, cursor, count, now, &self.items, visit)
+        self.items.scan_keys(database, cursor, count, now, visit)
     }
 
     /// Whether a transaction of a standalone node has changed a key, and has not ended.

@@ -6,9 +6,10 @@ use arrayvec::ArrayVec;
 use ringlane_memory::index::{Lead, bucket_among};
 use ringlane_memory::item::{self, Head};
 use ringlane_memory::prefetch::{LINE_BYTES, prefetch};
-use ringlane_types::Memory;
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::{Database, Databases};
+use ringlane_types::key::{Database, Databases, Key};
+use ringlane_types::time::Instant;
+use ringlane_types::{Memory, ValueType};
 
 /// Maximum lookups per batch that are prefetched into their second line.
 const FOLLOWED_MAX: usize = 16;
@@ -68,16 +69,30 @@ impl Items {
         self.scan_groups(None, cursor, count, visit)
     }
 
-    /// Like [`Items::scan_buckets`], but may skip buckets that have no items of `database`.
-    pub(crate) fn scan_database(
+    /// Like [`Items::scan_buckets`], for the keys of `database` that have a value. May skip buckets that have none.
+    pub(crate) fn scan_keys(
         &self,
         database: Database,
         cursor: u64,
         count: usize,
-        visit: impl FnMut((u32, u32)) -> usize,
+        now: Instant,
+        mut visit: impl FnMut(Key<'_>, ValueType),
     ) -> Option<u64> {
         let is_sparse = self.indexed_in(database) * SPARSE_RATIO < self.index.len();
-        self.scan_groups(self.groups_of(database).filter(|_| is_sparse), cursor, count, visit)
+        self.scan_groups(self.groups_of(database).filter(|_| is_sparse), cursor, count, |place| {
+            let mut examined = 0;
+            self.visit_place(place, |head| {
+                if !self.is_alive(&head, now) {
+                    return;
+                }
+                let key = head.full_key(self.memory());
+                if key.database == database && !head.is_placeholder(self.memory()) {
+                    visit(key, self.type_of(&head));
+                }
+                examined += 1;
+            });
+            examined
+        })
     }
 
     /// A database's items in the index, including flushed ones.

@@ -9,7 +9,7 @@ use ringlane_memory::item::{BINARY_KEY, Head, STALE, WON};
 use ringlane_types::ValueType;
 use ringlane_types::backing::{CONDITION, is_dirty};
 use ringlane_types::hash::KeyHash;
-use ringlane_types::key::{Database, Key};
+use ringlane_types::key::Key;
 use ringlane_types::request::Value;
 use ringlane_types::request::placeholder::is_placeholder;
 use ringlane_types::time::{Deadline, Instant};
@@ -98,29 +98,6 @@ impl Versions {
                 shown += 1;
             });
             shown
-        })
-    }
-
-    pub(crate) fn scan_keys(
-        &self,
-        database: Database,
-        cursor: u64,
-        count: usize,
-        now: Instant,
-        items: &Items,
-        mut visit: impl FnMut(Key<'_>, ValueType),
-    ) -> Option<u64> {
-        items.scan_database(database, cursor, count, |place| {
-            let mut examined = 0;
-            items.visit_place(place, |head| {
-                let Some(kept) = self.stored_record(&head, now, items) else { return };
-                let key = head.full_key(items.memory());
-                if key.database == database && kept.item.is_some_and(|it| !it.is_placeholder()) {
-                    visit(key, kept.value_type);
-                }
-                examined += 1;
-            });
-            examined
         })
     }
 
