@@ -65,6 +65,11 @@ pub struct FlushedVersions {
 }
 
 impl FlushedVersions {
+    /// The version up to which a database was flushed.
+    pub fn upto(&self, database: Database) -> u64 {
+        self.upto[database.index()]
+    }
+
     /// Whether they cover an item that existed then.
     pub fn cover(&self, head: &Head, memory: &Memory) -> bool {
         (head.epoch() != self.epoch || head.version < self.floor)

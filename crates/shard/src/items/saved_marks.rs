@@ -8,6 +8,7 @@ use super::Items;
 use ringlane_memory::classes::CHUNK_BYTES_MIN;
 use ringlane_memory::flush::FlushedVersions;
 use ringlane_memory::item::{self, Head};
+use ringlane_types::key::Database;
 use ringlane_types::request::ItemRef;
 use ringlane_types::time::Instant;
 
@@ -41,6 +42,12 @@ impl Items {
         !marks.contains(head.item)
             && !self.flush.was_flushed_at_moment(head, memory)
             && !marks.flushed.as_ref().is_some_and(|it| it.cover(head, memory))
+    }
+
+    /// The version up to which a database of a replicated shard was flushed at the moment.
+    pub(crate) fn flushed_at_moment(&self, database: Database) -> u64 {
+        let flushed = self.saved_marks.as_ref().and_then(|marks| marks.flushed.as_ref());
+        flushed.map_or(0, |flushed| flushed.upto(database))
     }
 
     /// Marks an item, if a snapshot of one moment is being taken.

@@ -159,7 +159,7 @@ impl Observers {
         }
     }
 
-    /// Saves the item of a key that is about to change, if the snapshot still needs it.
+    /// Saves the item or tombstone of a key that is about to change, if the snapshot still needs it.
     pub(super) fn save_before_change(
         &mut self,
         key: &[u8],
@@ -167,8 +167,9 @@ impl Observers {
         items: &mut Items,
         versions: &Versions,
     ) {
-        if let Some(Scan::Moment(moment)) = self.scan_mut()
-            && moment.is_ahead(hash)
+        let Some(Scan::Moment(moment)) = self.scan_mut() else { return };
+        moment.preserve_tombstone(hash, items, versions);
+        if moment.is_ahead(hash)
             && let Some((_, head)) = items.find_any(key, hash)
         {
             moment.preserve(&head, versions.token_of(&head, items), items);
@@ -360,13 +361,14 @@ pub(crate) fn visit_records(
     let (memory, summary) = (items.memory(), &mut CoreSummary::default());
     let chain = head.chain(memory).filter(|_| items.type_of(head) != ValueType::String);
     let (mut frozen, mut next) = (chain.map(|chain| freeze(head, chain, now, items)), Some(0));
+    let token = versions.token_of(head, items);
     while let Some(from) = next {
         buffer.clear();
         next = match &mut frozen {
             Some(frozen) => {
                 put_frozen((frozen, head.full_key(memory)), summary, buffer, items).then_some(0)
             }
-            None => put_with_token(summary, head, from, buffer, now, items, versions),
+            None => put_with_token(summary, head, from, buffer, now, items, token),
         };
         SavedRecords::new(buffer).flatten().for_each(&mut visit);
     }
@@ -394,10 +396,10 @@ fn put_with_token(
     out: &mut Vec<u8>,
     now: Instant,
     items: &Items,
-    versions: &Versions,
+    token: Option<u64>,
 ) -> Option<usize> {
     let next = put_part(summary, head, from, out, now, items);
-    if let Some(token) = versions.token_of(head, items).filter(|_| next.is_none()) {
+    if let Some(token) = token.filter(|_| next.is_none()) {
         put_token(head.full_key(items.memory()), saved_item(head, now, items), token, summary, out);
     }
     next

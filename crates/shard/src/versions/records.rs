@@ -122,7 +122,13 @@ impl Versions {
         Some(self.tombstones.as_ref()?.table.numbers())
     }
 
-    /// The tombstone with this `number` as a record, unless it is gone, flushed or due to be dropped.
+    /// The number of a key's tombstone.
+    pub(crate) fn deletion_number(&self, hash: KeyHash) -> Option<u64> {
+        self.tombstones.as_ref()?.table.number_of(hash)
+    }
+
+    /// The tombstone with this `number` as a record, unless it is gone or due to be dropped, or was flushed before the
+    /// moment of the running snapshot.
     pub(crate) fn numbered_deletion(
         &self,
         number: u64,
@@ -130,24 +136,33 @@ impl Versions {
         items: &Items,
     ) -> Option<(Key<'_>, StoredRecord<'static>)> {
         let (bytes, hash, tombstone) = self.tombstones.as_ref()?.table.numbered(number)?;
-        Some((
-            Key { database: hash.database(), bytes },
-            self.deletion(hash, tombstone, now, items)?,
-        ))
+        let database = hash.database();
+        let record = self.deletion_above(items.flushed_at_moment(database), tombstone, now)?;
+        Some((Key { database, bytes }, record))
     }
 
     /// A tombstone as a record; `None` if it is flushed or may be dropped.
     pub(crate) fn deletion(
         &self,
         hash: KeyHash,
-        Tombstone { version, until }: Tombstone,
+        tombstone: Tombstone,
         now: Instant,
         items: &Items,
+    ) -> Option<StoredRecord<'static>> {
+        self.deletion_above(items.flush().upto(hash.database()), tombstone, now)
+    }
+
+    /// Like `deletion`, in a database that is `flushed` up to this version.
+    fn deletion_above(
+        &self,
+        flushed: u64,
+        Tombstone { version, until }: Tombstone,
+        now: Instant,
     ) -> Option<StoredRecord<'static>> {
         let tombstones = self.tombstones.as_ref()?;
         let (used, now) = (until.before(tombstones.policy.lifetime), tombstones.time(now));
         let record = StoredRecord { version, item: None, used, value_type: ValueType::String };
-        (until > now && version > items.flush().upto(hash.database())).then_some(record)
+        (until > now && version > flushed).then_some(record)
     }
 
     /// An item as a record; `None` if it is flushed or may be dropped.

@@ -17,9 +17,7 @@ use std::ops::Range;
 
 use super::frozen::{Frozen, freeze, preserve_frozen, put_frozen};
 use super::saved_records::{put_token, put_tombstone};
-use super::{
-    END, PART_BYTES, SHORT_BYTES, SLICE_BUCKETS, SLICE_BYTES, put_part, put_with_token, saved_item,
-};
+use super::{END, PART_BYTES, SHORT_BYTES, SLICE_BUCKETS, SLICE_BYTES, put_with_token, saved_item};
 use crate::items::Items;
 use crate::items::linking::RemovalReason;
 use crate::versions::Versions;
@@ -42,7 +40,7 @@ const LOST_TIMES: usize = 4;
 /// Bytes of the backlog that one slice takes. They only have to be copied.
 const BACKLOG_SLICE_BYTES: usize = 256 << 10;
 /// The tombstones that one slice looks at.
-const SLICE_TOMBSTONES: usize = 256;
+const SLICE_TOMBSTONES: u64 = 256;
 /// The bookkeeping for a pinned item.
 const PINNED_BYTES: usize = 2 << 10;
 
@@ -171,23 +169,48 @@ impl Moment {
     /// Saves an item that [is ahead](Self::is_ahead) of the scan, and its CAS `token` if a client has chosen one,
     /// before it changes.
     pub(super) fn preserve(&mut self, head: &Head, token: Option<u64>, items: &mut Items) {
-        if !self.needs(head, items) {
+        let is_needed = self.needs(head, items);
+        if !is_needed && !self.buries(head, items) {
             return;
         }
         items.mark_saved(head.item);
-        if is_short(head, items) {
+        if !is_needed {
+            self.add_tombstone(head, items);
+        } else if is_short(head, items) {
             let now = self.now;
             self.add_to_backlog(|summary, out| {
-                put_part(summary, head, 0, out, now, items);
-                if let Some(token) = token {
-                    let key = head.full_key(items.memory());
-                    put_token(key, saved_item(head, now, items), token, summary, out);
-                }
+                put_with_token(summary, head, 0, out, now, items, token);
             });
         } else {
             self.pin(head, token, items);
         }
         self.is_lost |= self.heap_bytes > self.lost_bytes;
+    }
+
+    /// Saves the tombstone of a key that is about to change, unless that has been written.
+    pub(super) fn preserve_tombstone(&mut self, hash: KeyHash, items: &Items, versions: &Versions) {
+        let Some(unwritten) = self.tombstones.as_ref().filter(|it| !it.is_empty()) else { return };
+        let Some(number) = versions.deletion_number(hash).filter(|it| unwritten.contains(it))
+        else {
+            return;
+        };
+        let mut record = Vec::new();
+        self.put_numbered(number, &mut record, items, versions);
+        if !record.is_empty() && !self.is_lost {
+            self.heap_bytes += record.capacity();
+            self.is_lost = self.heap_bytes > self.lost_bytes;
+            // No item has been written yet, so this precedes all of them.
+            self.records.push_front(record);
+        }
+    }
+
+    /// Appends the tombstone with this `number`, unless it is gone or left out.
+    fn put_numbered(&mut self, number: u64, out: &mut Vec<u8>, items: &Items, versions: &Versions) {
+        if let Some((key, record)) = versions.numbered_deletion(number, self.now, items)
+            && record.used > self.horizon
+        {
+            put_tombstone(key, record.version, &mut self.summary, out);
+        }
     }
 
     fn add_to_backlog(&mut self, put: impl FnOnce(&mut CoreSummary, &mut Vec<u8>)) {
@@ -203,10 +226,14 @@ impl Moment {
     /// Saves the tombstone of an expired item that is being removed.
     pub(super) fn record_expired(&mut self, head: &Head, items: &Items) {
         if self.buries(head, items) && self.is_ahead(items.hash_of(head)) {
-            let key = head.full_key(items.memory());
-            self.add_to_backlog(|summary, out| put_tombstone(key, head.version, summary, out));
+            self.add_tombstone(head, items);
             self.is_lost |= self.heap_bytes > self.lost_bytes;
         }
+    }
+
+    fn add_tombstone(&mut self, head: &Head, items: &Items) {
+        let key = head.full_key(items.memory());
+        self.add_to_backlog(|summary, out| put_tombstone(key, head.version, summary, out));
     }
 
     /// Whether an item is saved as a tombstone once it has expired.
@@ -313,11 +340,9 @@ impl Moment {
         versions: &Versions,
     ) -> Option<ItemRef> {
         if let Some(numbers) = self.tombstones.as_mut().filter(|it| !Range::is_empty(it)) {
-            let deletion = |number| versions.numbered_deletion(number, self.now, items);
-            for (key, record) in numbers.take(SLICE_TOMBSTONES).filter_map(deletion) {
-                if record.used > self.horizon {
-                    put_tombstone(key, record.version, &mut self.summary, out);
-                }
+            let end = numbers.end.min(numbers.start + SLICE_TOMBSTONES);
+            for number in std::mem::replace(&mut numbers.start, end)..end {
+                self.put_numbered(number, out, items, versions);
             }
             return None;
         }
@@ -353,7 +378,10 @@ impl Moment {
                 }
             }
             head if !is_short(&head, items) => long.push(head),
-            head => _ = put_with_token(&mut self.summary, &head, 0, out, self.now, items, versions),
+            head => {
+                let token = versions.token_of(&head, items);
+                put_with_token(&mut self.summary, &head, 0, out, self.now, items, token);
+            }
         });
         long.iter().for_each(|head| self.pin(head, versions.token_of(head, items), items));
     }

@@ -196,7 +196,8 @@ fn save_bucket(
             return;
         }
         if head.chain(memory).is_none() && head.value_bytes(memory) <= SHORT_BYTES {
-            put_with_token(&mut saving.summary, &head, 0, out, now, items, versions);
+            let token = versions.token_of(&head, items);
+            put_with_token(&mut saving.summary, &head, 0, out, now, items, token);
         } else {
             saving.apart.push(head.full_key(memory).into());
         }
@@ -215,7 +216,8 @@ fn save_part(
     if let Some(Part::String { item, at, version }) = saving.part {
         let mut head = Head::read(items.memory(), item);
         head.version = version;
-        let next = put_with_token(&mut saving.summary, &head, at, out, now, items, versions);
+        let token = versions.token_of(&head, items);
+        let next = put_with_token(&mut saving.summary, &head, at, out, now, items, token);
         return next.map(|at| Part::String { item, at, version });
     }
     let is_replaced = match saving.part.take() {
@@ -245,7 +247,8 @@ fn save_part(
         let has_more = put_frozen((&mut frozen, key), &mut saving.summary, out, items);
         return has_more.then_some(Part::Collection { frozen, is_repeated: is_replaced.is_some() });
     }
-    let at = put_with_token(&mut saving.summary, &head, 0, out, now, items, versions)?;
+    let token = versions.token_of(&head, items);
+    let at = put_with_token(&mut saving.summary, &head, 0, out, now, items, token)?;
     items.pin(head.item);
     Some(Part::String { item: head.item, at, version: head.version })
 }

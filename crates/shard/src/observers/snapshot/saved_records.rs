@@ -227,6 +227,52 @@ mod tests {
     }
 
     #[test]
+    fn a_snapshot_of_one_moment_keeps_the_tombstone_of_a_key_that_is_stored_again() {
+        let mut saved = shard(1);
+        let item = Some((Deadline::NEVER, None));
+        let after = |seconds| NOW.after(Duration::from_secs(seconds));
+        store(&mut saved, "deleted", None, NOW);
+        store(&mut saved, "present", None, NOW.before(LIFETIME / 2));
+        store(&mut saved, "present", item, NOW);
+        saved.begin_save_of_moment(NOW);
+        store(&mut saved, "deleted", item, after(1));
+        for key in ["present", "new"] {
+            store(&mut saved, key, None, after(1));
+            store(&mut saved, key, item, after(2));
+        }
+        let (loaded, _) = reloaded(&mut saved, after(2));
+        assert_eq!(held(&loaded, "deleted", LATER), Some((NOW.as_millis(), None)));
+        assert_eq!(held(&loaded, "present", LATER), Some((NOW.as_millis(), Some(None))));
+        assert_eq!(held(&loaded, "new", LATER), None);
+    }
+
+    #[test]
+    fn a_snapshot_of_one_moment_buries_an_expired_key_that_is_written_again() {
+        let mut saved = shard(1);
+        let after = |seconds| NOW.after(Duration::from_secs(seconds));
+        let later = [("stored", Some((Deadline::NEVER, None))), ("deleted", None)];
+        for (key, _) in later {
+            store(&mut saved, key, Some((Deadline::at(after(1)), None)), NOW);
+        }
+        saved.begin_save_of_moment(after(2));
+        later.into_iter().for_each(|(key, item)| store(&mut saved, key, item, after(3)));
+        let (loaded, _) = reloaded(&mut saved, after(3));
+        for (key, _) in later {
+            assert_eq!(held(&loaded, key, LATER), Some((NOW.as_millis(), None)), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_later_flush_takes_no_tombstone_from_a_snapshot_of_one_moment() {
+        let mut saved = shard(1);
+        store(&mut saved, "deleted", None, NOW);
+        saved.begin_save_of_moment(NOW);
+        saved.flush_records(Databases::ALL, NOW.as_millis() + 1);
+        let (loaded, _) = reloaded(&mut saved, NOW);
+        assert_eq!(held(&loaded, "deleted", LATER), Some((NOW.as_millis(), None)));
+    }
+
+    #[test]
     fn tombstones_that_are_held_do_not_expire() {
         let mut shard = shard(1);
         store(&mut shard, "deleted", None, NOW);

@@ -238,6 +238,11 @@ impl Table {
         self.first_keyed..self.end
     }
 
+    /// The number of a key's slot.
+    pub(crate) fn number_of(&self, hash: KeyHash) -> Option<u64> {
+        self.find(hash).map(|at| self.end - 1 - self.age(at))
+    }
+
     /// The tombstone in the slot with this `number`, and its key, unless they are gone.
     pub(crate) fn numbered(&self, number: u64) -> Option<(&[u8], KeyHash, Tombstone)> {
         let slot = self.numbers().contains(&number).then(|| self.slot(number))?;
