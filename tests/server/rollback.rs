@@ -351,6 +351,24 @@ fn fill_with_strings(client: &mut Client, bytes: usize, next: &mut usize) {
 }
 
 #[test]
+fn a_full_node_renames_a_long_value_between_its_shards() {
+    let server = start(&["-m", "64", "--eviction", "none"]);
+    let client = &mut server.connect();
+    assert_eq!(run(client, &format!("SET {}0 {}", TAGS[0], "x".repeat(2 << 20))), "+OK");
+    let mut next = 0;
+    let mut counts = Vec::new();
+    for (number, tags) in TAGS.iter().cycle().zip(TAGS.iter().cycle().skip(1)).take(18).enumerate()
+    {
+        fill_with_strings(client, 8000, &mut next);
+        counts.push(count(client, "DBSIZE"));
+        let rename = format!("RENAME {}{number} {}{}", tags.0, tags.1, number + 1);
+        assert_eq!(run(client, &rename), "+OK", "{rename}");
+    }
+    assert_eq!(count(client, &format!("STRLEN {}18", TAGS[0])), 2 << 20);
+    assert!(counts[17] < counts[0] * 21 / 20, "{counts:?}");
+}
+
+#[test]
 fn a_full_node_runs_every_write_that_is_not_marked_denyoom() {
     let server = start(&["-m", "16", "--eviction", "none"]);
     let client = &mut server.connect();

@@ -75,10 +75,12 @@ impl Storage {
         let request = &asked.request;
         if request.operation.may_change() {
             self.shard.save_for_undo(undo, request, now);
-            self.shard.allow_overdraft(*undo.overdraft.get_or_insert_with(|| {
+            let overdraft = *undo.overdraft.get_or_insert_with(|| {
                 let grows = request.operation.may_grow() && !asked.only_moves;
                 if grows { Overdraft::None } else { Overdraft::Transaction }
-            }));
+            });
+            let is_move = asked.only_moves && overdraft == Overdraft::Transaction;
+            self.shard.allow_overdraft(if is_move { Overdraft::Move } else { overdraft });
         }
         if let Operation::Call(call) = &request.operation
             && call.reply_limit.is_limited()

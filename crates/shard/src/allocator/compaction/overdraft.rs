@@ -15,6 +15,8 @@ const HEADROOM_DIVISOR: u32 = 32;
 const HEADROOM_PAGES_MIN: u32 = 8;
 /// A transaction's part of that. A collection that grows begins a page in each slab class that it passes.
 const TRANSACTION_PAGES_MIN: u32 = 6;
+/// The pool lends its memory divided by this for a value that moves between shards.
+const MOVE_DIVISOR: i64 = 16;
 /// Every limit on growth allows this much, so that a short write can begin a page.
 const GROWTH_PAGES_MIN: u64 = 2;
 
@@ -26,6 +28,9 @@ pub enum Overdraft {
     None,
     /// By 1/64, for a transaction whose first write frees memory: a full queue must stay drainable.
     Transaction,
+    /// Like `Transaction`, for the copy of a value whose source is freed at the commit. The node's pool also lends
+    /// 1/16 of its memory, which the source then repays.
+    Move,
     /// By 1/8, for a write that its coordinator has already executed.
     Replica,
     /// By 1/4, and instead of evicting, for loading and rollbacks. The same data can need more
@@ -152,7 +157,9 @@ impl Allocator {
         let limit = items.slab().nominal_pages();
         let extra = match overdraft {
             Overdraft::None => 0,
-            Overdraft::Transaction => (limit / 64).max(TRANSACTION_PAGES_MIN).min(limit / 16),
+            Overdraft::Transaction | Overdraft::Move => {
+                (limit / 64).max(TRANSACTION_PAGES_MIN).min(limit / 16)
+            }
             Overdraft::Replica => limit / 8,
             Overdraft::Restore => limit / 4,
         };
@@ -164,8 +171,16 @@ impl Allocator {
             Overdraft::None => false,
             _ if self.evicts_any_key => false,
             Overdraft::Restore => true,
-            _ => !self.has_victims(items) && self.has_overdraft_left(items),
+            _ if self.has_victims(items) => false,
+            _ => self.has_overdraft_left(items) || self.may_borrow_to_move(items),
         }
+    }
+
+    fn may_borrow_to_move(&self, items: &Items) -> bool {
+        let slab = items.slab();
+        self.compaction.overdraft == Overdraft::Move
+            && slab.loan().is_some()
+            && i64::from(slab.pages_owed()) < slab.node_pages() / MOVE_DIVISOR
     }
 
     fn has_overdraft_left(&self, items: &Items) -> bool {
@@ -183,6 +198,8 @@ impl Allocator {
             _ if !self.may_overdraw(items) => false,
             // Shards load at different speeds, so the last one may need the overdraft of all.
             Some(_) if self.is_restoring() => items.slab_mut().borrow_to_restore(),
+            // As a debt of the pool, which the pages of a move's source then repay.
+            Some(_) if !self.has_overdraft_left(items) => items.slab_mut().borrow_to_restore(),
             _ => self.has_overdraft_left(items) && self.grant_page(items),
         }
     }
