@@ -3,6 +3,7 @@
 use ringlane_harness::Server;
 
 use crate::lifecycle::scratch;
+use crate::rollback::run;
 use crate::snapshots::{redis, stop, text};
 
 #[test]
@@ -40,10 +41,30 @@ fn entries_and_the_last_id_survive_in_the_log_and_in_a_snapshot() {
 }
 
 #[test]
+fn a_few_long_entries_are_delivered_and_logged_whole() {
+    let directory = scratch("long-deliveries");
+    let [snapshots, log] = ["snapshots", "log"].map(|name| directory.join(name));
+    let places = ["--snapshot-dir", text(&snapshots), "--log-dir", text(&log)];
+    let start = || Server::start(&[&places[..], &["-m", "64", "--fsync", "always"]].concat());
+    let server = start();
+    let client = &mut server.connect();
+    let value = "v".repeat(30_000);
+    (1..=12).for_each(|id| _ = run(client, &format!("XADD jobs {id} field {value}")));
+    run(client, "XGROUP CREATE jobs g 0");
+    for options in ["COUNT 5", "COUNT 5 BLOCK 1000"] {
+        let reply = run(client, &format!("XREADGROUP GROUP g ann {options} STREAMS jobs >"));
+        assert_eq!(reply.matches(&value).count(), 5, "{options}");
+    }
+    server.signal("KILL");
+    server.ended();
+    assert_eq!(redis(&mut start().connect(), "XPENDING jobs g - + 99 ann"), "*10");
+}
+
+#[test]
 fn the_lag_of_a_group_leaves_out_entries_that_were_trimmed_unread() {
     let server = crate::scripting::start(&[]);
     let client = &mut server.connect();
-    let mut run = |line: &str| crate::rollback::run(client, line);
+    let mut run = |line: &str| run(client, line);
     (1..=9).for_each(|id| _ = run(&format!("XADD jobs {id} n 1")));
     run("XGROUP CREATE jobs workers 0");
     run("XREADGROUP GROUP workers a COUNT 1 NOACK STREAMS jobs >");

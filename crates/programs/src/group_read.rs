@@ -1,8 +1,8 @@
 //! XREADGROUP: reads entries from several streams for one consumer of a group.
 
-use crate::deliveries::{JoinedList, deliver};
+use crate::deliveries::{DELIVERY_ENTRIES, JoinedList, deliver};
 use crate::requester::{Requester, Step, Stop, Work};
-use ringlane_types::call::KeyCommand;
+use ringlane_types::call::{Arguments, KeyCommand};
 use ringlane_types::data::{DataWriter, EncodedResp};
 use ringlane_types::program::{ProgramCall, StreamReading};
 
@@ -23,6 +23,13 @@ pub(crate) struct GroupRead {
     reply: Vec<u8>,
     /// The entries so far of the stream that is being read.
     entries: JoinedList,
+}
+
+/// Whether a command reads a few entries of one stream. A delivery that fails has changed nothing, and the
+/// command then replies with the earlier ones.
+pub(crate) fn is_short(arguments: Arguments<'_>) -> bool {
+    let is_few = |count: u64| count <= DELIVERY_ENTRIES as u64;
+    StreamReading::of(arguments).is_ok_and(|it| it.key_count == 1 && it.count.is_some_and(is_few))
 }
 
 impl GroupRead {
@@ -110,5 +117,26 @@ impl Work for GroupRead {
             self.end_stream();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_read_of_a_few_entries_from_one_stream_is_short() {
+        for (words, expected) in [
+            ("GROUP g c COUNT 64 STREAMS a >", true),
+            ("GROUP g c COUNT 1 BLOCK 0 STREAMS a 0", true),
+            ("GROUP g c COUNT 65 STREAMS a >", false),
+            ("GROUP g c COUNT 0 STREAMS a >", false),
+            ("GROUP g c STREAMS a >", false),
+            ("GROUP g c COUNT 1 STREAMS a b > >", false),
+        ] {
+            let mut list = Vec::new();
+            words.split(' ').for_each(|word| Arguments::push(&mut list, word.as_bytes()));
+            assert_eq!(is_short(Arguments(&list)), expected, "{words}");
+        }
     }
 }

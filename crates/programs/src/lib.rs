@@ -106,6 +106,12 @@ pub fn needs(call: ProgramCall<'_>) -> ProgramNeeds {
     }
 }
 
+/// Whether the program for `call` never has to be rolled back, unless it is a part of a transaction or script.
+#[inline]
+pub fn is_final(call: ProgramCall<'_>) -> bool {
+    call.kind == ProgramKind::XReadGroup && group_read::is_short(call.arguments)
+}
+
 /// Reads the arguments of a command.
 fn begin(call: ProgramCall<'_>) -> Step<Box<dyn Work>> {
     use ProgramKind::*;

@@ -93,10 +93,10 @@ impl Shard {
         self.items.present = now;
     }
 
-    /// Saves the key of a write that is about to execute, unless `log` already has it.
+    /// Saves the key of a write that is about to execute, unless `log` already has it or is final.
     pub fn save_for_undo(&mut self, log: &mut UndoLog, request: &Request<'_>, now: Instant) {
         debug_assert!(!self.versions.has_tombstones(), "a coordinator undoes its own transactions");
-        if self.undo.contains(request.hash) {
+        if log.is_final || self.undo.contains(request.hash) {
             return;
         }
         self.observers.journal_last_change(&mut self.items, &self.versions);

@@ -52,6 +52,8 @@ pub struct UndoLog {
     pub(super) last_used: Option<KeyHash>,
     /// The overdraft of its writes, which the transaction's first write decides.
     pub overdraft: Option<Overdraft>,
+    /// Its writes are never rolled back, so nothing is saved for them.
+    pub is_final: bool,
 }
 
 impl UndoLog {

@@ -44,6 +44,8 @@ impl Planner<'_> {
                 self.plan_call(&mut transaction, call, (database, Default::default()));
                 while self.claim_next_keys(&mut transaction) > 0 {}
                 transaction.leave_program_alone();
+                let is_final = ringlane_programs::is_final(call);
+                transaction.parts.iter_mut().for_each(|part| part.undo.is_final = is_final);
             }
         }
         transaction.start(capacity);

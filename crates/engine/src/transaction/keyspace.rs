@@ -60,7 +60,11 @@ impl Access<'_> {
 
     /// Whether a full undo log or a full entry aborts the transaction.
     fn limits_undo(&self) -> bool {
-        matches!(self, Self::Locked { .. } | Self::Part { undo: Some(_), .. })
+        match self {
+            Self::Locked { parts, .. } => !parts[0].undo.is_final,
+            Self::Part { undo, .. } => undo.is_some(),
+            Self::Inspect { .. } => false,
+        }
     }
 
     /// The cost of a request in requests, apart from its bytes and the shard's work.

@@ -89,7 +89,7 @@ impl Engine {
     /// Begins a snapshot of a core that has stopped. Open transactions are rolled back, and a
     /// collection that a single command has left half changed is left out.
     pub fn begin_last_save(&mut self, now: Instant) {
-        // Every program has an undo log, so no partial result remains.
+        // Every program that can leave a partial result has an undo log.
         self.transactions.locks.record_all_whole();
         self.storage.shard.roll_back_all(now);
         self.transactions.snapshots.requested += 1;

@@ -329,3 +329,15 @@ fn a_refused_set_does_not_log_the_value_that_stays() {
         assert_eq!(node.log.len() > logged_bytes, refusal_removes);
     }
 }
+
+#[test]
+fn a_final_log_saves_nothing() {
+    for is_final in [false, true] {
+        let mut node = Node::new(1);
+        let mut undo = UndoLog { is_final, ..UndoLog::default() };
+        node.call(&mut undo, "list0", RPush, &["a"]);
+        assert_eq!(node.shard.has_uncommitted(), !is_final);
+        assert!(node.shard.commit(&mut undo, &mut { Budget::UNLIMITED }));
+        assert!(state(&node.shard, "list0").is_some());
+    }
+}

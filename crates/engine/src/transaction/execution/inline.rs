@@ -396,7 +396,9 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
         form: RespForm,
         keys: impl Iterator<Item = Key<'k>>,
     ) -> Result<(), Obstacle> {
-        self.begin_inline();
+        self.hold_change(true);
+        let is_final = ringlane_programs::is_final(call);
+        self.cores.iter_mut().for_each(|(_, undo)| undo.is_final = is_final);
         let database = self.session.decoder.database();
         let journal_position = self.journal_position();
         let changes = is_blocking(form).then(|| self.change_count());
