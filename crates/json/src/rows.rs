@@ -133,7 +133,12 @@ pub(crate) fn split_first(first: &[u8]) -> (u64, &[u8]) {
 pub(crate) fn of_document(text: &[u8]) -> Vec<u8> {
     let mut splitter = Splitter::new(0);
     let mut root = Vec::new();
-    let root = if is_split(text) { splitter.store_root(text, &mut root) } else { text };
+    let root = if is_split(text) {
+        splitter.store_root(text, &mut root);
+        &root
+    } else {
+        text
+    };
     let mut rows = Vec::with_capacity(text.len() + splitter.rows.len() / 2 + 16);
     Arguments::push(&mut rows, root);
     rows.extend_from_slice(&splitter.rows);
@@ -203,14 +208,13 @@ impl Splitter {
     }
 
     /// Writes the first row for a root with this text or reference. No number may be taken afterwards.
-    pub(crate) fn store_root<'r>(&mut self, value: &[u8], row: &'r mut Vec<u8>) -> &'r [u8] {
+    pub(crate) fn store_root(&mut self, value: &[u8], row: &mut Vec<u8>) {
         self.store(value, row);
         if Split::of(row).is_some() {
             let mut head = vec![SPLIT_ROOT];
             push_number(self.next, &mut head);
             row.splice(..0, head);
         }
-        row
     }
 }
 

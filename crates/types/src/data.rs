@@ -214,6 +214,12 @@ impl DataWriter<'_> {
         self.number(b'*', count as i64);
     }
 
+    /// A list of byte strings, which is also the form of a command.
+    pub fn strings(&mut self, strings: &[&[u8]]) {
+        self.list(strings.len());
+        strings.iter().for_each(|string| self.bytes(string));
+    }
+
     /// A map of the next `count` pairs of items.
     pub fn map(&mut self, count: usize) {
         self.number(b'%', count as i64);

@@ -87,9 +87,7 @@ impl InternalClient {
     /// 403 if the user lacks a permission, 400 for an invalid argument, 503 for any other failure.
     pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<RedisReply, HttpResponse> {
         let mut command = Vec::new();
-        let mut writer = DataWriter(&mut command);
-        writer.list(words.len());
-        words.iter().for_each(|word| writer.bytes(word));
+        DataWriter(&mut command).strings(words);
         let closed =
             || unavailable("the user has too many connections or requests, or has changed");
         self.0.write_all(&command).await.map_err(|_| closed())?;

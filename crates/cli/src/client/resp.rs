@@ -54,9 +54,7 @@ pub(crate) struct Pipelined {
 impl Pipelined {
     /// Adds a command.
     pub(crate) fn push(&mut self, words: &[&[u8]]) {
-        let mut writer = DataWriter(&mut self.bytes);
-        writer.list(words.len());
-        words.iter().for_each(|word| writer.bytes(word));
+        DataWriter(&mut self.bytes).strings(words);
         self.count += 1;
     }
 

@@ -29,8 +29,7 @@ impl RespDecoder {
         let cursor = cursor.to_string();
         let words = [&[b"RM", cursor.as_bytes(), FOUND], &keys[..]].concat();
         let mut input = Vec::new();
-        DataWriter(&mut input).list(words.len());
-        words.into_iter().for_each(|word| Arguments::push(&mut input, word));
+        DataWriter(&mut input).strings(&words);
         input
     }
 

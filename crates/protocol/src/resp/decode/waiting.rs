@@ -6,6 +6,7 @@ use super::{Decoded, Refusal, is_key};
 use crate::ReplyForm;
 use crate::resp::{PopQuery, ProgramQuery, RespCommand, RespForm, RespQuery};
 use ringlane_types::call::{Arguments, KeyCommand};
+use ringlane_types::data::DataWriter;
 use ringlane_types::program::{ProgramCall, ProgramKind, StreamReading};
 
 const LONG_TIMEOUT: &str = "ERR timeout is out of range";
@@ -77,8 +78,8 @@ pub fn with_timeout(form: ReplyForm, arguments: Arguments<'_>, millis: u64) -> V
         _ => words.push(seconds.as_bytes()),
     }
     words.insert(0, command.spec().command.name.as_bytes());
-    let mut encoded = format!("*{}\r\n", words.len()).into_bytes();
-    words.into_iter().for_each(|word| Arguments::push(&mut encoded, word));
+    let mut encoded = Vec::new();
+    DataWriter(&mut encoded).strings(&words);
     encoded
 }
 
