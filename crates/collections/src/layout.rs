@@ -273,16 +273,41 @@ pub(crate) fn stored_hash(bytes: &[u8]) -> Option<u64> {
 /// total length.
 #[inline]
 pub(crate) fn pass_lower(bytes: &[u8], bound: f64) -> (usize, usize) {
-    let mut count = 0;
-    let mut rest = bytes;
-    while let Some((head, tail)) = rest.split_first_chunk::<{ SCORE_BYTES + 1 }>()
-        && score(head) < bound
-        && head[SCORE_BYTES] < LONG
-    {
-        rest = &tail[head[SCORE_BYTES].into()..];
-        count += 1;
+    const RUN: usize = 8;
+    let Some(&first) = bytes.get(SCORE_BYTES).filter(|it| **it < LONG) else { return (0, 0) };
+    let mut passed = (0, 0);
+    // Ids often have equal lengths, so the CPU need not wait for a length to find the next.
+    pass_runs::<RUN>(bytes, bound, &mut passed, |length| (length == first).then_some(first));
+    pass_runs::<RUN>(bytes, bound, &mut passed, |length| (length < LONG).then_some(length));
+    pass_runs::<1>(bytes, bound, &mut passed, |length| (length < LONG).then_some(length));
+    passed
+}
+
+/// Adds runs of `RUN` elements to the count and length that have been `passed`, while their scores are below `bound`
+/// and `length_of` accepts their prefixes. Only the last score of a run has to be read.
+#[inline(always)]
+fn pass_runs<const RUN: usize>(
+    bytes: &[u8],
+    bound: f64,
+    passed: &mut (usize, usize),
+    length_of: impl Fn(u8) -> Option<u8>,
+) {
+    let prefixes = &bytes[SCORE_BYTES..];
+    let (count, end) = passed;
+    loop {
+        let mut last = *end;
+        let mut next = *end;
+        for _ in 0..RUN {
+            let Some(length) = prefixes.get(next).and_then(|it| length_of(*it)) else { return };
+            last = next;
+            next += SCORE_BYTES + 1 + usize::from(length);
+        }
+        if score(&bytes[last..]) >= bound {
+            return;
+        }
+        *count += RUN;
+        *end = next;
     }
-    (count, bytes.len() - rest.len())
 }
 
 /// Skips the leading `Ranked` elements for which `is_before` holds. Returns their count and total length. Skipping costs
@@ -454,6 +479,23 @@ mod tests {
             assert_eq!(Vec::from_iter(names.iter().map(|it| layout.search(&bytes, it))), places);
             assert_eq!(layout.search(&bytes, &[3; 6]), None);
             assert_eq!(layout.search(&bytes, &[4, 3, 3, 3, 3]), None);
+        }
+    }
+
+    #[test]
+    fn lower_scores_are_passed_up_to_a_long_member() {
+        for (odd, length) in (0..30).flat_map(|odd| [0, 5, 253, 254].map(|it| (odd, it))) {
+            let mut bytes = Vec::new();
+            let mut starts = vec![0];
+            for number in 0..30 {
+                let member = vec![5; if number == odd { length } else { 5 }];
+                push_ranked(&mut bytes, number as f64, &member);
+                starts.push(bytes.len());
+            }
+            for bound in 0..=30 {
+                let count = if length < LONG.into() { bound } else { bound.min(odd) };
+                assert_eq!(pass_lower(&bytes, bound as f64), (count, starts[count]));
+            }
         }
     }
 

@@ -141,6 +141,7 @@ impl Collection {
     ///
     /// # Panics
     /// If this collection has blocks.
+    #[inline]
     pub fn load(&mut self, value_type: ValueType, packed: &[u8]) {
         if std::mem::replace(&mut self.value_type, value_type) != value_type {
             self.scores.load(index_layout_of(value_type), &[0, 0]);
@@ -154,6 +155,7 @@ impl Collection {
 
     /// Returns the packed form, or `None` if the collection has blocks. See
     /// [`CollectionContext::is_replicated`].
+    #[inline]
     pub fn packed(&mut self, is_replicated: bool) -> Option<&[u8]> {
         if !is_replicated && self.elements.narrow().is_some() {
             return self.elements.narrow();
@@ -282,6 +284,7 @@ fn layout_of(value_type: ValueType) -> Layout {
 ///
 /// If `progress` is paused afterwards, at the pace [`Pace::Sliced`], call again with the same
 /// `progress` and `reply`.
+#[inline(always)]
 pub fn run(
     call: &Call<'_>,
     collection: &mut Collection,

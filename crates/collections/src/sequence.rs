@@ -151,6 +151,7 @@ impl Sequence {
     }
 
     /// Replaces the layout, and the contents with `packed`.
+    #[inline]
     pub(crate) fn load(&mut self, layout: Layout, packed: &[u8]) {
         self.layout = layout;
         self.load_packed(packed);
@@ -341,9 +342,11 @@ impl Sequence {
 
     /// Replaces the first element with one of the same length. Returns false for another length.
     pub(crate) fn overwrite_first(&mut self, element: &[u8], memory: &mut impl Memory) -> bool {
-        let bytes = self.layout.element_bytes(self.at_index(0, memory));
-        let found = Found { cursor: self.seek(0, memory), bytes };
-        bytes == element.len() && self.replace(&found, element, 0, memory).is_ok()
+        let is_alike = self.layout.element_bytes(self.at_index(0, memory)) == element.len();
+        if is_alike {
+            self.overwrite(0, element, memory);
+        }
+        is_alike
     }
 
     /// The number of elements in the blocks before the cursor's block.

@@ -112,7 +112,11 @@ impl<M: Memory> CommandContext<'_, '_, M> {
 
     /// Estimates how many blocks `elements` occupy. Blocks are removed as a whole.
     fn blocks_of(&self, elements: usize) -> usize {
-        elements * self.collection.block_count() / self.collection.count().max(1)
+        match elements {
+            // Counting the blocks takes a step for each few hundred.
+            0 => 0,
+            _ => elements * self.collection.block_count() / self.collection.count().max(1),
+        }
     }
 
     /// Defers the removal of `elements` to slices, or rejects it, if it would take long.

@@ -22,7 +22,7 @@ use super::{CallContext, Change, Item, Outcome, Refusal, TOO_LONG};
 use ringlane_types::call::Arguments;
 use ringlane_types::data::DataWriter;
 use ringlane_types::request::Value;
-use xxhash_rust::xxh3::xxh3_128;
+use twox_hash::XxHash3_128;
 
 /// The cost of a count, in scans of the string: registers are unpacked one by one.
 const COUNTING_PASSES: usize = 16;
@@ -205,7 +205,7 @@ pub(super) fn count(
         reply.integer(0);
         return Ok(Change::Nothing);
     };
-    let (is_dense, hash) = (is_dense(&value)?, xxh3_128(&value));
+    let (is_dense, hash) = (is_dense(&value)?, XxHash3_128::oneshot(&value));
     recent.0.resize(COUNTS_KEPT, None);
     let kept = &mut recent.0[hash as usize % COUNTS_KEPT];
     let count = match *kept {

@@ -1,6 +1,8 @@
 //! Commands on strings and numbers, such as SET with options, GETRANGE, SETRANGE, INCRBY and
 //! INCRBYFLOAT.
 
+use std::hash::Hasher;
+
 use super::{
     CallContext, Change, Item, NOT_AN_INTEGER, Outcome, Refusal, SYNTAX, TOO_LONG, decimal,
     integer, next_integer, slice,
@@ -11,7 +13,7 @@ use ringlane_types::dump::{self, Dumped};
 use ringlane_types::request::Value;
 use ringlane_types::time::Deadline;
 use ringlane_types::{PackedForm, ValueType};
-use xxhash_rust::xxh3::Xxh3Default;
+use twox_hash::XxHash3_64;
 
 pub(super) const NO_FLOAT: Refusal = "ERR value is not a valid float";
 
@@ -116,9 +118,9 @@ impl Comparison {
 }
 
 fn digest_of(value: &Value<'_>) -> String {
-    let mut hash = Xxh3Default::new();
-    value.parts().for_each(|part| hash.update(part));
-    format!("{:016x}", hash.digest())
+    let mut hash = XxHash3_64::new();
+    value.parts().for_each(|part| hash.write(part));
+    format!("{:016x}", hash.finish())
 }
 
 /// `VALUE`: removes an item that has this value.

@@ -13,16 +13,29 @@ pub(crate) enum Name {
     Long(Box<[u8]>),
 }
 
+impl Name {
+    pub(crate) const EMPTY: Self = Self::Short([0; SHORT_BYTES_MAX + 1]);
+
+    /// Gives an empty name its bytes. Moving a name just after its bytes were written would stall the CPU.
+    #[inline]
+    pub(crate) fn fill(&mut self, bytes: &[u8]) {
+        debug_assert!(self.is_empty(), "the padding must be zeros");
+        match self {
+            Self::Short(padded) if bytes.len() <= SHORT_BYTES_MAX => {
+                padded[..bytes.len()].copy_from_slice(bytes);
+                padded[SHORT_BYTES_MAX] = bytes.len() as u8;
+            }
+            _ => *self = Self::Long(bytes.into()),
+        }
+    }
+}
+
 impl From<&[u8]> for Name {
     #[inline]
     fn from(bytes: &[u8]) -> Self {
-        if bytes.len() > SHORT_BYTES_MAX {
-            return Self::Long(bytes.into());
-        }
-        let mut padded = [0; SHORT_BYTES_MAX + 1];
-        padded[..bytes.len()].copy_from_slice(bytes);
-        padded[SHORT_BYTES_MAX] = bytes.len() as u8;
-        Self::Short(padded)
+        let mut name = Self::EMPTY;
+        name.fill(bytes);
+        name
     }
 }
 

@@ -176,7 +176,9 @@ pub(crate) fn elements(items: &mut EncodedResp<'_>, count: usize) -> Step<Vec<El
     while let Some(item) = rest.next() {
         match item {
             DataItem::Bytes(_) if elements.len() == count => break,
-            DataItem::Bytes(name) => elements.push(Element { name: name.into(), score: 1.0 }),
+            DataItem::Bytes(name) => {
+                elements.push_mut(Element { name: Name::EMPTY, score: 1.0 }).name.fill(name);
+            }
             DataItem::Double(text) => {
                 elements.last_mut().ok_or(MALFORMED)?.score = read_score(text).ok_or(MALFORMED)?;
             }

@@ -2,10 +2,11 @@
 //! index.
 //!
 //! Rejected alternative: `Arc<Vec<_>>`, which costs each search an extra cache miss for every group
-//! that it visits.
+//! that it visits. The standard `Arc` would also cost each write a locked instruction, for its weak count.
 
 use std::ops::Deref;
-use std::sync::Arc;
+
+use triomphe::Arc;
 
 use super::{Block, GROUP_MAX};
 
@@ -34,7 +35,10 @@ impl Row {
     /// Returns the blocks for writing, copying them first if they are shared.
     #[inline]
     pub(super) fn to_mut(&mut self) -> &mut [Block] {
-        &mut Arc::make_mut(&mut self.slots)[..self.len]
+        if !self.slots.is_unique() {
+            self.slots = self.slots[..].into();
+        }
+        &mut Arc::get_mut(&mut self.slots).expect("it is not shared")[..self.len]
     }
 
     pub(super) fn insert(&mut self, at: usize, block: Block) {

@@ -52,7 +52,8 @@ pub(super) struct RowKey<'k> {
 impl Kind {
     /// The key of the first row of this kind that a group could have.
     pub(super) fn of(self, group: &[u8]) -> RowKey<'_> {
-        RowKey { group, kind: self as u8, ..RowKey::default() }
+        // Not `b""`: `memcmp` with AVX-512 is slow at an address without memory, even for no bytes.
+        RowKey { group, kind: self as u8, name: &group[..0], id: StreamId(0) }
     }
 }
 
@@ -130,7 +131,7 @@ impl<M: Memory> CommandContext<'_, '_, M> {
     }
 
     pub(super) fn rows_of_group(&self, group: &[u8]) -> Range<usize> {
-        self.rows_from(RowKey { group, ..RowKey::default() }, |key| key.group == group)
+        self.rows_from(Kind::Consumer.of(group), |key| key.group == group)
     }
 
     pub(super) fn rows_of_kind(&self, kind: Kind, group: &[u8]) -> Range<usize> {

@@ -158,12 +158,12 @@ impl Memory for Chunks<'_> {
 
     #[inline]
     fn bytes(&self, block: BlockId) -> &[u8] {
-        let (slab, chunk) = (self.keys.items.slab(), ItemRef(block.0));
-        if slab.is_long_block(block) {
+        if self.keys.items.slab().is_long_block(block) {
             return self.gather(block);
         }
-        self.read_bytes.update(|bytes| bytes + slab.chunk_bytes_of(chunk));
-        self.ordinary_bytes(block)
+        let bytes = self.ordinary_bytes(block);
+        self.count_as_read(PIECE_HEADER_BYTES + bytes.len());
+        bytes
     }
 
     fn count_as_read(&self, more: usize) {
