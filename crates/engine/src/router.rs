@@ -107,6 +107,7 @@ impl Router {
     }
 
     /// The hash under which the shard stores a client's key.
+    #[inline]
     pub(crate) fn stored_hash(&self, key: Key<'_>) -> KeyHash {
         self.databases.stored_hash(self.hash(key))
     }

@@ -153,6 +153,7 @@ fn are_same(one: &[u8], other: &[u8], is_empty: impl FnOnce() -> bool) -> bool {
     match other.len() {
         8..=16 => have_same_ends::<8>(one, other),
         17..=32 => have_same_ends::<16>(one, other),
+        4..8 => have_same_ends::<4>(one, other),
         0 => is_empty(),
         _ => one == other,
     }
@@ -268,6 +269,13 @@ impl Head {
         let at = self.key_offset();
         self.key_len as usize == key.len()
             && are_same(&memory[at..at + key.len()], key, || self.key_bytes(memory) == 0)
+    }
+
+    /// Whether the item's key is `key`.
+    #[inline(always)]
+    pub fn has_key(&self, memory: &Memory, key: &[u8]) -> bool {
+        let own = self.key(memory);
+        own.len() == key.len() && are_same(own, key, || true)
     }
 
     /// Length of the key.

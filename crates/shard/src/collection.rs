@@ -122,6 +122,7 @@ impl Collections {
 
 impl Collections {
     /// The collection of an item, or an empty one.
+    #[inline(always)]
     fn take_collection(
         &mut self,
         head: Option<Head>,
@@ -330,6 +331,7 @@ impl Shard {
     }
 
     /// Runs a command, or a slice of it, on the collection of `head`. True if that changed.
+    #[inline(always)]
     fn run_slice(
         &mut self,
         call: &Call<'_>,
@@ -366,6 +368,7 @@ impl Shard {
     }
 
     /// Returns the live item under the request's key, with a fast path for every type.
+    #[inline(always)]
     fn find_collection(&mut self, request: &Request<'_>, now: Instant) -> Option<(Entry, Head)> {
         let (entry, head) = self.items.find_any(request.key, request.hash)?;
         let expires = head.has(HAS_TTL) && self.items.deadline_of(&head).is_past(now);
@@ -415,6 +418,7 @@ impl Shard {
 
     /// Stores a collection back after a command. Returns false if out of memory, leaving the
     /// previous value in place.
+    #[inline(always)]
     fn return_collection(
         &mut self,
         request: &Request<'_>,
@@ -608,7 +612,7 @@ fn record_length(head: &Head, bytes: usize, items: &mut Items, versions: &mut Ve
     let before = head.value_bytes(items.memory());
     let bytes = bytes.min(u32::MAX as usize);
     let version = versions.take_cas();
-    items.account_resize(head.item, before, bytes);
+    items.account_resize(head, before, bytes);
     let memory = items.memory_mut();
     item::set_large_bytes(memory, head, bytes as u32);
     item::set_version(memory, head.item, version);
@@ -631,7 +635,7 @@ fn overwrite_packed(
     let at = head.value_offset(memory);
     let before = head.value_bytes(memory);
     let version = versions.take_cas();
-    items.account_resize(head.item, before, packed.len());
+    items.account_resize(head, before, packed.len());
     let memory = items.memory_mut();
     memory[at..at + packed.len()].copy_from_slice(packed);
     item::set_value_bytes(memory, head.item, packed.len());

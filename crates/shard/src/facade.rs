@@ -924,8 +924,10 @@ impl Shard {
     }
 
     /// Makes the writes of `log` final. Each key costs one of `budget`; false if some are left.
+    #[inline]
     pub fn commit(&mut self, log: &mut UndoLog, budget: &mut Budget) -> bool {
-        self.undo.commit(log, budget, &mut keyspace!(self))
+        let is_unused = log.is_empty() && log.last_used.is_none();
+        is_unused || self.undo.commit(log, budget, &mut keyspace!(self))
     }
 
     /// Reverts the writes of `log`. Each key costs some of `budget`; false if some are left.

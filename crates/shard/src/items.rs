@@ -292,7 +292,7 @@ impl Items {
         let mut head = None;
         let (entry, _) = self.index.find(memory, hash, |item| {
             let candidate = Head::read(memory, item);
-            let same = candidate.key(memory) == key;
+            let same = candidate.has_key(memory, key);
             if same {
                 head = Some(candidate);
             }

@@ -251,6 +251,17 @@ impl DataWriter<'_> {
 
     #[inline(never)]
     fn any_number(&mut self, kind: u8, number: i64) {
+        if let Ok(number @ 100..1000) = u16::try_from(number) {
+            let digit = |unit: u16| b'0' + (number / unit % 10) as u8;
+            return self.0.extend_from_slice(&[
+                kind,
+                digit(100),
+                digit(10),
+                digit(1),
+                b'\r',
+                b'\n',
+            ]);
+        }
         self.line(kind, itoa::Buffer::new().format(number).as_bytes());
     }
 

@@ -109,11 +109,18 @@ impl Collections {
     }
 
     /// Records that a key has received elements, if clients are blocked on it.
+    #[inline]
     pub(crate) fn record_filled(&mut self, request: &Request<'_>) {
+        if !(self.awaited.is_empty() && self.promised.is_empty()) {
+            self.record_filled_if_awaited(request);
+        }
+    }
+
+    fn record_filled_if_awaited(&mut self, request: &Request<'_>) {
         use KeyCommand::*;
         let only_delivers = matches!(request.operation, Operation::Call(call)
             if matches!(call.function, XReadGroup | XAck | XClaim | XAutoClaim));
-        if only_delivers || self.awaited.is_empty() && self.promised.is_empty() {
+        if only_delivers {
             return;
         }
         // One entry is enough until the blocked clients are notified, which visits all readers of a

@@ -104,7 +104,7 @@ impl Items {
         all
     }
 
-    /// Accounts for an added, removed or resized item, if it is a collection.
+    /// Accounts for an added or removed item, if it is a collection.
     #[cold]
     pub(super) fn count_collection(&mut self, item: ItemRef, items: i64, bytes: i64) {
         let head = Head::read(self.slab.memory(), item);
@@ -187,10 +187,11 @@ impl Items {
 
     /// Accounts for a collection whose length changes in place.
     #[inline]
-    pub(crate) fn account_resize(&mut self, item: ItemRef, before: usize, after: usize) {
-        let class = &mut self.class_counters[self.slab.class_of(item) as usize];
+    pub(crate) fn account_resize(&mut self, head: &Head, before: usize, after: usize) {
+        let class = &mut self.class_counters[self.slab.class_of(head.item) as usize];
         class.item_bytes = class.item_bytes + after as u64 - before as u64;
-        self.count_collection(item, 0, after as i64 - before as i64);
+        let usage = &mut self.collection_usage[self.type_of(head) as usize];
+        usage.bytes = usage.bytes.wrapping_add_signed(after as i64 - before as i64);
     }
 
     /// Counts an item that is about to be evicted.

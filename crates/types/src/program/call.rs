@@ -227,8 +227,14 @@ impl<'b> ProgramCall<'b> {
     /// Returns the source keys. If the arguments are malformed, any of them may be returned.
     #[inline]
     pub fn sources(self) -> impl Iterator<Item = &'b [u8]> + Clone {
-        let (arguments, step, count) = self.source_list();
-        arguments.step_by(step).take(count)
+        let (mut rest, step, mut left) = self.source_list();
+        // `step_by` and `take` would cost more than parsing a short key.
+        std::iter::from_fn(move || {
+            left = left.checked_sub(1)?;
+            let key = rest.next()?;
+            (1..step).for_each(|_| _ = rest.next());
+            Some(key)
+        })
     }
 
     /// Returns the arguments from the first source on, the distance between two sources, and
@@ -298,6 +304,7 @@ impl<'b> ProgramCall<'b> {
     }
 
     /// The sources and then the target, each with its database.
+    #[inline]
     pub fn keys_in(self, database: Database) -> impl Iterator<Item = Key<'b>> + Clone {
         self.sources().map(move |bytes| Key { database, bytes }).chain(self.target_in(database))
     }
@@ -350,6 +357,12 @@ impl<'b> ProgramCall<'b> {
             key.extend_from_slice(STAGING_SUFFIX);
             key
         })
+    }
+
+    /// Whether no key is longer than [`KEY_BYTES_MAX`].
+    #[inline]
+    pub fn has_valid_keys(self) -> bool {
+        self.arguments.0.len() <= KEY_BYTES_MAX || self.keys().all(|it| it.len() <= KEY_BYTES_MAX)
     }
 
     /// Returns the values of the named options of SORT, GEORADIUS or COPY.

@@ -248,9 +248,14 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
         }
     }
 
-    /// Begins a program on its cores, as one change of each.
-    pub(super) fn begin_inline(&mut self) {
-        self.on_cores(|engine, _| engine.storage.shard.hold_change(true));
+    /// Begins or ends one change of each core, so that a warm restart finds all of its writes or none.
+    #[inline]
+    pub(super) fn hold_change(&mut self, holds: bool) {
+        if self.engine.storage.shard.is_persistent() {
+            self.on_cores(|engine, _| {
+                engine.storage.shard.hold_change(holds || engine.has_locks());
+            });
+        }
     }
 
     /// Keeps a key of `core` from being evicted until the program ends, even before it has used the key.
@@ -305,8 +310,8 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
         self.on_cores(|engine, undo| {
             engine.transactions.locks.record_all_whole();
             engine.storage.commit_or_roll_back_now(undo, is_aborted, now);
-            engine.storage.shard.hold_change(engine.has_locks());
         });
+        self.hold_change(false);
     }
 
     /// Writes the reply to a command.
@@ -363,15 +368,12 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
         let keys =
             || call.keys_in(database).chain(staging.iter().map(|bytes| Key { database, bytes }));
         let mut placed = ArrayVec::<_, COMMAND_KEYS_MAX>::new();
-        keys().try_for_each(
-            #[inline(always)]
-            |key| {
-                let core = self.engine.router.core_of(key);
-                let hash = self.engine.router.stored_hash(key);
-                require(placed.try_push(PlacedKey { bytes: key.bytes, hash, core }).is_ok())?;
-                self.add_core(core)
-            },
-        )?;
+        for key in keys() {
+            let core = self.engine.router.core_of(key);
+            let hash = self.engine.router.stored_hash(key);
+            require(placed.try_push(PlacedKey { bytes: key.bytes, hash, core }).is_ok())?;
+            self.add_core(core)?;
+        }
         require(!placed.is_empty())?;
         require(
             !self.engine.router.orders_events

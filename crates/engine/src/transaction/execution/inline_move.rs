@@ -83,10 +83,10 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
             return false;
         }
         let mut buffers = self.engine.queue_buffers.take().unwrap_or_default();
-        self.begin_inline();
+        self.hold_change(true);
         let result = &mut buffers.replies;
         let has_moved = move_now(call, &mut KeysAtHand { caller: self, keys }, result);
-        self.end_inline(false);
+        self.hold_change(false);
         // A blocking command that has found nothing has to wait.
         let has_replied = has_moved && !(result.starts_with(b"_") && is_blocking(form));
         if has_replied {

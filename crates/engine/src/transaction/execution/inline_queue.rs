@@ -313,7 +313,7 @@ impl<'s, W: BoundedOutput, O: Outbox> Caller<'s, W, O> {
         if may_roll_back {
             queue.requests.iter().for_each(|asked| self.use_key(asked.owner, asked.request.hash));
         }
-        self.begin_inline();
+        self.hold_change(true);
         let client = self.outbox.requester(0);
         let now = self.context.now;
         let mut overdraft = None;

@@ -116,7 +116,7 @@ impl<W: BoundedOutput, O: Outbox> Caller<'_, W, O> {
         for key in declared.take(count) {
             self.use_key(self.engine.router.core_of(key), self.engine.router.stored_hash(key));
         }
-        self.begin_inline();
+        self.hold_change(true);
         let mut executor = std::mem::take(&mut self.engine.inline_executor);
         executor.reset(call.database);
         let orders_events = self.engine.router.orders_events;

@@ -4,8 +4,8 @@
 //! A program is a state machine that issues single-key requests. This module examines only the
 //! command's keys.
 
+use super::Decoded;
 use super::invocation::{Invocation, KEY_LENGTH};
-use super::{Decoded, is_key};
 use crate::resp::{RespCommand, RespQuery, TransactionCommand};
 use crate::{AdminCommand, Step};
 use ringlane_types::call::Arguments;
@@ -71,7 +71,7 @@ impl<'b> Invocation<'b, '_> {
             arguments.next();
             super::keys::restore_terms(arguments, self.context.now)?;
         }
-        if !call.keys().all(is_key) {
+        if !call.has_valid_keys() {
             return Err(KEY_LENGTH);
         }
         Ok(self.transact(TransactionCommand::Program(call)))

@@ -87,7 +87,7 @@ impl<'b> Invocation<'b, '_> {
     /// Decodes BLPOP or another blocking command.
     pub(super) fn pop_or_wait(self) -> Decoded<'b> {
         let (all, database) = (self.arguments, self.database);
-        let waiting = |call: ProgramCall<'b>, millis| match call.keys().all(is_key) {
+        let waiting = |call: ProgramCall<'b>, millis| match call.has_valid_keys() {
             true => Ok(self.ask(RespQuery::Await(ProgramQuery { call, database, millis }))),
             false => Err(KEY_LENGTH),
         };
