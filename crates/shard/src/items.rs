@@ -318,7 +318,7 @@ impl Items {
         self.is_alive(&head, now).then_some(head)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn is_alive(&self, head: &Head, now: Instant) -> bool {
         !self.flush.is_flushed(head, self.slab.memory()) && !self.deadline_of(head).is_past(now)
     }

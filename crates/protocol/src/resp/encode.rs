@@ -219,6 +219,8 @@ fn encode_in_version2(form: RespForm, mut rest: EncodedResp<'_>, out: &mut impl 
         XRead | XReadGroup if let Some(DataItem::Map(streams)) = { rest }.next() => {
             return encode_streams(form, streams, rest, out);
         }
+        // Lists of strings are the same in both versions.
+        RespCommand::Scan => return out.bytes(rest.0),
         JsonNumIncrBy | JsonNumMultBy => return encode_numbers_as_json(form, rest, out),
         // RESP3 has a list around the reply.
         JsonType => _ = rest.next(),

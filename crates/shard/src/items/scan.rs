@@ -86,7 +86,8 @@ impl Items {
                     return;
                 }
                 let key = head.full_key(self.memory());
-                if key.database == database && !head.is_placeholder(self.memory()) {
+                let is_placeholder = head.needs_second_look() && head.is_placeholder(self.memory());
+                if key.database == database && !is_placeholder {
                     visit(key, self.type_of(&head));
                 }
                 examined += 1;
