@@ -354,18 +354,43 @@ fn fill_with_strings(client: &mut Client, bytes: usize, next: &mut usize) {
 fn a_full_node_renames_a_long_value_between_its_shards() {
     let server = start(&["-m", "64", "--eviction", "none"]);
     let client = &mut server.connect();
-    assert_eq!(run(client, &format!("SET {}0 {}", TAGS[0], "x".repeat(2 << 20))), "+OK");
+    assert_eq!(run(client, &format!("SET {{a}}text {}", "x".repeat(2 << 20))), "+OK");
+    push(client, "{a}list", 2000);
     let mut next = 0;
     let mut counts = Vec::new();
-    for (number, tags) in TAGS.iter().cycle().zip(TAGS.iter().cycle().skip(1)).take(18).enumerate()
-    {
+    for (from, to) in TAGS.iter().cycle().zip(TAGS.iter().cycle().skip(1)).take(2 * TAGS.len()) {
         fill_with_strings(client, 8000, &mut next);
         counts.push(count(client, "DBSIZE"));
-        let rename = format!("RENAME {}{number} {}{}", tags.0, tags.1, number + 1);
-        assert_eq!(run(client, &rename), "+OK", "{rename}");
+        for name in ["text", "list"] {
+            let rename = format!("RENAME {from}{name} {to}{name}");
+            assert_eq!(run(client, &rename), "+OK", "{rename}");
+        }
     }
-    assert_eq!(count(client, &format!("STRLEN {}18", TAGS[0])), 2 << 20);
-    assert!(counts[17] < counts[0] * 21 / 20, "{counts:?}");
+    assert_eq!(exec(client, "STRLEN {a}text; LLEN {a}list"), ":2097152 :2000");
+    assert!(counts.iter().all(|count| *count < counts[0] * 21 / 20), "{counts:?}");
+}
+
+#[test]
+fn the_overdraft_of_a_full_node_does_not_add_up_over_restarts() {
+    let directory = crate::lifecycle::scratch("overdrafts");
+    let flags =
+        ["-m", "8", "--eviction", "none", "--snapshot-dir", crate::snapshots::text(&directory)];
+    let mut server = start(&flags);
+    let members = Vec::from_iter((0..16_000).map(|number| number.to_string()));
+    for members in members.chunks(1000) {
+        count(&mut server.connect(), &format!("SADD set {}", members.join(" ")));
+    }
+    fill_with_strings(&mut server.connect(), 200, &mut 0);
+    for members in members.chunks(2000) {
+        let client = &mut server.connect();
+        for member in members {
+            run(client, &format!("SMOVE set {member:x<240} {member}"));
+        }
+        let keys = count(client, "DBSIZE");
+        crate::snapshots::stop(server);
+        server = start(&flags);
+        assert_eq!(count(&mut server.connect(), "DBSIZE"), keys);
+    }
 }
 
 #[test]

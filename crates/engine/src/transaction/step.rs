@@ -6,8 +6,12 @@ use ringlane_coordinator::ClientRef;
 use ringlane_programs::ProgramRequest;
 use ringlane_shard::{Continuation, Overdraft, UndoLog};
 use ringlane_types::limit_errors::allows_long_reply;
-use ringlane_types::request::{NEEDS_SLICES, Operation, Response};
+use ringlane_types::request::{Body, NEEDS_SLICES, Operation, Response, Store};
 use ringlane_types::time::Instant;
+
+/// A value of this length frees about as much at its source as it takes at its target. A short one may not,
+/// for example if its new key is longer.
+const LONG_VALUE_BYTES_MIN: usize = 8 << 10;
 
 /// The circumstances in which a request executes.
 pub(super) struct StepContext<'c> {
@@ -79,7 +83,9 @@ impl Storage {
                 let grows = request.operation.may_grow() && !asked.only_moves;
                 if grows { Overdraft::None } else { Overdraft::Transaction }
             });
-            let is_move = asked.only_moves && overdraft == Overdraft::Transaction;
+            let is_move = asked.only_moves
+                && overdraft == Overdraft::Transaction
+                && is_long(&request.operation);
             self.shard.allow_overdraft(if is_move { Overdraft::Move } else { overdraft });
         }
         if let Operation::Call(call) = &request.operation
@@ -88,5 +94,16 @@ impl Storage {
         {
             self.shard.raise_reply_limit(call.reply_limit.0 as usize);
         }
+    }
+}
+
+/// Whether a write stores a long value, or a piece of one.
+fn is_long(operation: &Operation<'_>) -> bool {
+    match operation {
+        Operation::Store(Store { value: Body::Bytes(value), .. }) => {
+            value.len() >= LONG_VALUE_BYTES_MIN
+        }
+        Operation::Call(call) => call.arguments.0.len() >= LONG_VALUE_BYTES_MIN,
+        _ => false,
     }
 }

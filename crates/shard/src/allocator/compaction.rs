@@ -140,6 +140,10 @@ impl Allocator {
         {
             return true;
         }
+        // Each restart leaves a spare page, so taking it would let a node in debt grow without a limit.
+        if !may_overdraw && !evicts && overdraft::cannot_repay_debt(keys.items) {
+            return self.free_dead(budget, now, keys);
+        }
         if keys.items.slab().pages_free() > if may_overdraw { 0 } else { headroom_pages } {
             self.compaction.idle_until = Instant::default();
             return keys.items.slab_mut().assign(class).is_some();

@@ -28,7 +28,7 @@ pub enum Overdraft {
     None,
     /// By 1/64, for a transaction whose first write frees memory: a full queue must stay drainable.
     Transaction,
-    /// Like `Transaction`, for the copy of a value whose source is freed at the commit. The node's pool also lends
+    /// Like `Transaction`, for the copy of a long value whose source is freed at the commit. The node's pool also lends
     /// 1/16 of its memory, which the source then repays.
     Move,
     /// By 1/8, for a write that its coordinator has already executed.
@@ -184,7 +184,9 @@ impl Allocator {
     }
 
     fn has_overdraft_left(&self, items: &Items) -> bool {
+        // A restart turns the overdraft into a debt. Another one after each restart would exceed what can be loaded.
         items.slab().pages_in_use() < self.pages_with(self.compaction.overdraft, items)
+            && !cannot_repay_debt(items)
     }
 
     /// Whether a write that should not fail has run out of address space.
@@ -198,8 +200,8 @@ impl Allocator {
             _ if !self.may_overdraw(items) => false,
             // Shards load at different speeds, so the last one may need the overdraft of all.
             Some(_) if self.is_restoring() => items.slab_mut().borrow_to_restore(),
-            // As a debt of the pool, which the pages of a move's source then repay.
-            Some(_) if !self.has_overdraft_left(items) => items.slab_mut().borrow_to_restore(),
+            // As a debt of the pool, which the pages of the source then repay.
+            Some(_) if self.may_borrow_to_move(items) => items.slab_mut().borrow_to_restore(),
             _ => self.has_overdraft_left(items) && self.grant_page(items),
         }
     }
@@ -214,6 +216,11 @@ impl Allocator {
         self.compaction.idle_until = Instant::default();
         self.compaction.headroom_pages
     }
+}
+
+/// Whether the node owes half of what a restart may borrow, and no shard can evict to repay that.
+pub(super) fn cannot_repay_debt(items: &Items) -> bool {
+    items.slab().loan().is_some_and(|it| it.pool.is_overdrawn() && it.pool.coldest(None).is_none())
 }
 
 /// The measure of growth. A write that fills the holes of other groups needs new pages on its followers.
