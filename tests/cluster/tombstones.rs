@@ -96,6 +96,9 @@ fn tombstones_of_a_calm_cluster_go_early_and_stay_away() {
 #[test]
 fn no_delete_fails_because_one_of_three_nodes_is_dead() {
     let mut cluster = Cluster::form(3, &THREE_COPIES);
+    // A new cluster looks ready for a moment before its first term, which needs all of its members.
+    churn(&mut cluster.nodes[0].client(), 1);
+    cluster.wait_ready();
     cluster.nodes[2].kill();
     cluster.wait_state(2, "dead");
     churn(&mut cluster.nodes[0].client(), 5000);
